@@ -484,7 +484,8 @@ impl Agent {
                 self.is_majority = is_there;
                 if is_there {
                     self.is_history_old = self.cut_off_since.is_zero() || now > self.cut_off_since + GAP_MAX
-                } else {
+                } else if !self.watching.is_catching_up() {
+                    // Otherwise the history of the interruption before is still to come, and is as old as it was.
                     self.cut_off_since = now
                 }
                 self.board.outputs.majority(now, is_there);

@@ -29,6 +29,8 @@ fn boards() -> Cluster {
         cluster.set_environment(place, "SOLDER_GPIO", "simulated");
         cluster.stop(place);
         cluster.start(place);
+        // Without a majority, a board's first report would fail, and hold back the next one for a second.
+        cluster.client(place).until(PATIENCE, |client| client.put(b"started", b""));
     }
     cluster
 }
@@ -76,9 +78,13 @@ fn a_button_of_one_board_switches_a_lamp_of_another() {
     is(&cluster, LAMP, "on");
     is(&cluster, &format!("{LAMP}/set"), "on");
     assert_eq!(value(&cluster, &format!("{LAMP}/reason")), "wire from m1/GPIO5");
+    // A log records that an entry is committed together with a later one.
+    ok(&cluster, &["put", "later", "entry"]);
     // The lamp has its level again after a restart, and a press from before is history.
     cluster.kill(0);
     ok(&cluster, &["gpio", "press", "m1/GPIO5"]);
+    // The button's board answers before it reports. A report that an election delays until after the start would be news.
+    until("the press is reported", || value(&cluster, "devices/m1/GPIO5/info").contains("\"presses\":2"));
     cluster.start(0);
     until("the lamp is reported again", || {
         value(&cluster, &format!("{LAMP}/info")).contains("\"changes\":0")
