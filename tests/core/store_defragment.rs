@@ -154,6 +154,35 @@ fn disk_space_is_given_back() {
     assert_eq!((board.hash(), board.store.flushed()), (hash, board.store.applied()));
 }
 
+/// The usual way out of a full store compacts at the revision of a large delete, whose removal takes many slices.
+#[test]
+fn removal_includes_what_the_compacted_revision_has_deleted() {
+    let dir = dir();
+    let mut board = Board::open(dir.path());
+    for n in 0..2000 {
+        board.put(&format!("key-{n:04}"), vec![n as u8; 700]);
+        board.flush();
+    }
+    board.apply(&Command::DeleteRange(DeleteRangeRequest { range: KeyRange::all(), prev_kv: false }));
+    assert!(board.store.is_removed(board.store.compacted()) && !board.store.is_removing());
+    let revision = board.store.revision();
+    let pin = board.store.pin(Revision(2));
+    board.apply(&Command::Compact { revision });
+    assert!(board.store.is_removing(), "the compaction waits for a flush");
+    board.flush();
+    assert!(!board.store.is_removed(revision) && !board.store.is_removing(), "the pin stops it");
+    board.store.unpin(pin);
+
+    let mut slices = 0;
+    while let Some(job) = board.store.start_flush(Index(u64::MAX)) {
+        assert!(!board.store.is_removed(revision) && board.store.is_removing(), "after {slices} slices");
+        board.store.finish_flush(job.run(&*board.backend)).expect("room");
+        slices += 1;
+    }
+    assert!(slices > 1, "one slice has removed everything");
+    assert!(board.crash().store.is_removed(revision));
+}
+
 /// Puts and reads go on while the copy is made, without flushes. The pending changes must survive the exchange of the files.
 #[test]
 fn puts_continue_while_the_copy_is_made() {

@@ -1,8 +1,9 @@
 //! Disks that are full, failing or slow, and the ways to stop a member.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use async_io::Timer;
+use futures_lite::future;
 use solder::{
     member::{self, Member, Options},
     store::{self, Fault},
@@ -11,6 +12,19 @@ use solder::{
 };
 
 use super::support::{get, options, put, run_to_end, with, with_opened};
+
+/// A task may be polled at any time, for example because it also waits for its connection.
+async fn polled_all_the_time<T>(work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    loop {
+        for _ in 0..10_000 {
+            if let Some(done) = future::poll_once(&mut work).await {
+                return done;
+            }
+        }
+        future::yield_now().await;
+    }
+}
 
 /// Repeats a put until it succeeds, as clients do.
 async fn put_in_the_end(member: &Member) {
@@ -171,6 +185,27 @@ fn requests_after_the_stop_are_refused() {
     .unwrap();
 }
 
+/// A compaction is usually not physical, and a physical one waits only for the member that was asked.
+#[test]
+fn defragmenting_right_after_a_compaction_gives_its_room() {
+    let dir = tempfile::tempdir().unwrap();
+    with(options(dir.path()), |member, _| async move {
+        let value = "v".repeat(10_000);
+        for number in 0..300 {
+            put(&member, &format!("key{number}"), &value).await.unwrap();
+        }
+        // This flushes the values.
+        member.compact(member.header().revision, true).await.unwrap();
+        assert!(member.status().await.unwrap().db_size_bytes > 3_000_000);
+        let delete = DeleteRangeRequest { range: KeyRange::all(), prev_kv: false };
+        member.propose(Command::DeleteRange(delete)).await.unwrap();
+        member.compact(member.header().revision, false).await.unwrap();
+        member.defragment().await.unwrap();
+        let size = member.status().await.unwrap().db_size_bytes;
+        assert!(size < 500_000, "{size} bytes are left");
+    });
+}
+
 #[test]
 fn no_put_exceeds_the_quota() {
     let dir = tempfile::tempdir().unwrap();
@@ -191,8 +226,9 @@ fn no_put_exceeds_the_quota() {
         let delete = DeleteRangeRequest { range: KeyRange::all(), prev_kv: false };
         assert!(member.propose(Command::DeleteRange(delete)).await.is_ok(), "what gives room is taken");
         member.compact(member.header().revision, true).await.unwrap();
-        member.defragment().await.unwrap();
-        assert!(member.status().await.unwrap().db_size_bytes < 1 << 20);
+        polled_all_the_time(member.defragment()).await.unwrap();
+        let size = member.status().await.unwrap().db_size_bytes;
+        assert!(size < 1 << 20, "the status after defragmenting says {size} bytes");
         let disarm = AlarmRequest { action: AlarmAction::Deactivate, member: own.0, kind: own.1 };
         assert_eq!(member.change_alarm(disarm).await, Ok(Some(disarm)));
         assert!(put(&member, "small", "1").await.is_ok());

@@ -22,7 +22,7 @@ use super::{
     state::{self, AsOf},
     versions::Adding,
 };
-use crate::types::{Bug, Index, KeyRev, Revision};
+use crate::types::{Bug, Index, Revision};
 
 /// Removal may use one in this many pages of a flush that also writes a layer. Alone, it may use all.
 const REMOVAL_SHARE: u32 = 8;
@@ -238,7 +238,14 @@ impl Store {
 
     /// Tells whether everything that a compaction at `revision` made unreachable is gone from the database.
     pub fn is_removed(&self, revision: Revision) -> bool {
-        self.progress.done >= KeyRev { main: revision, sub: 0 }
+        revision.0 <= 0 || self.progress.has_passed(revision)
+    }
+
+    /// Tells whether more flushes bring removal forward. They do not once it has ended, or has reached a pin.
+    pub fn is_removing(&self) -> bool {
+        let is_unflushed =
+            self.flushed.as_ref().is_some_and(|flushed| flushed.state.compacted < self.compacted());
+        is_unflushed || self.plan(1).is_some()
     }
 
     fn plan(&self, share: u32) -> Option<Plan> {

@@ -46,8 +46,14 @@ impl Progress {
         Progress { done, reach, walk: done, target: done.main }
     }
 
+    /// Tells whether the versions are gone that changes up to `revision` have replaced or deleted. `done` cannot tell: it stays
+    /// before the changes of the target itself.
+    pub(super) fn has_passed(&self, revision: Revision) -> bool {
+        self.walk > KeyRev::end_of(revision)
+    }
+
     fn is_finished(&self) -> bool {
-        self.walk > KeyRev::end_of(self.target)
+        self.has_passed(self.target)
     }
 
     fn advance(&mut self, walk: KeyRev) {

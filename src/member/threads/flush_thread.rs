@@ -125,6 +125,11 @@ impl FlushPlan {
         self.out_since.is_some()
     }
 
+    /// Has the last flush failed for lack of room?
+    pub(super) fn lacks_room(&self) -> bool {
+        self.back_off > BACK_OFF_MIN
+    }
+
     /// Makes all pending changes due at once.
     pub(super) fn hurry(&mut self) {
         self.hurry = true;
@@ -228,7 +233,7 @@ impl FlushPlan {
                 Ok(true)
             }
             Err(StoreError::Full { what }) => {
-                if self.back_off == BACK_OFF_MIN {
+                if !self.lacks_room() {
                     log::warn!("{what}: reads continue, and writes do as long as there is memory for them");
                 }
                 self.not_before = Some(now + self.back_off);

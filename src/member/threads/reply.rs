@@ -4,7 +4,10 @@ use std::{
     cell::RefCell,
     future::poll_fn,
     rc::Rc,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll, Waker},
 };
 
@@ -23,8 +26,8 @@ pub(in crate::member) trait Query: Send {
 
 /// An answer that is ready.
 pub(in crate::member) trait Answered: Send + Sync {
-    /// Called on the main thread, because tasks are woken there.
-    fn wake(&self);
+    /// Hands it to its task. Called on the main thread, because tasks are woken there.
+    fn deliver(&self);
 }
 
 /// An answer that may still be missing, and the task that waits for it.
@@ -37,24 +40,30 @@ impl<T> Awaited<T> {
     const NONE: Awaited<T> = Awaited { value: None, waker: None };
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<T> {
-        if let Some(value) = self.value.take() {
-            return Poll::Ready(value);
-        }
+        self.value.take().map_or_else(|| self.wait(context), Poll::Ready)
+    }
+
+    fn wait(&mut self, context: &mut Context<'_>) -> Poll<T> {
         self.waker = Some(context.waker().clone());
         Poll::Pending
     }
 }
 
-/// Holds the answer from the store's thread.
-pub(in crate::member) struct Reply<T>(Mutex<Awaited<Result<T, Error>>>);
+/// Holds the answer from the store's thread. The task sees it only once the engine has delivered it, even if it is polled earlier: the
+/// engine then has all reports that the store's thread sent before the answer, such as the size of a defragmented database.
+pub(in crate::member) struct Reply<T> {
+    awaited: Mutex<Awaited<Result<T, Error>>>,
+    /// Used by the main thread only.
+    is_delivered: AtomicBool,
+}
 
 impl<T> Reply<T> {
     pub(in crate::member) fn new() -> Arc<Reply<T>> {
-        Arc::new(Reply(Mutex::new(Awaited::NONE)))
+        Arc::new(Reply { awaited: Mutex::new(Awaited::NONE), is_delivered: AtomicBool::new(false) })
     }
 
     fn lock(&self) -> MutexGuard<'_, Awaited<Result<T, Error>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.awaited.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn put(&self, value: Result<T, Error>) {
@@ -62,12 +71,21 @@ impl<T> Reply<T> {
     }
 
     pub(in crate::member) async fn get(&self) -> Result<T, Error> {
-        poll_fn(|context| self.lock().poll(context)).await
+        poll_fn(|context| {
+            let mut awaited = self.lock();
+            if self.is_delivered.load(Ordering::Relaxed) {
+                awaited.poll(context)
+            } else {
+                awaited.wait(context)
+            }
+        })
+        .await
     }
 }
 
 impl<T: Send> Answered for Reply<T> {
-    fn wake(&self) {
+    fn deliver(&self) {
+        self.is_delivered.store(true, Ordering::Relaxed);
         let waker = self.lock().waker.take();
         waker.into_iter().for_each(Waker::wake);
     }
@@ -116,7 +134,7 @@ where
 
     fn refuse(self: Box<Self>, error: Error) {
         self.reply.put(Err(error));
-        self.reply.wake();
+        self.reply.deliver();
     }
 }
 

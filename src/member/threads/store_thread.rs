@@ -99,6 +99,8 @@ pub(in crate::member) struct StoreThread {
     failed: bool,
     /// The requests that wait for a defragmentation, and whether one is under way.
     defragments: Vec<Arc<Reply<Result<(), String>>>>,
+    /// The compacted revision at the time of the last of these requests.
+    defragment_after: Revision,
     defragmenting: bool,
     work_not_before: Option<Instant>,
     /// There is no room for the store that another member sends.
@@ -143,6 +145,7 @@ impl StoreThread {
             put_off: None,
             failed: false,
             defragments: Vec::new(),
+            defragment_after: Revision(0),
             defragmenting: false,
             work_not_before: None,
             transfer_stuck: false,
@@ -226,7 +229,7 @@ impl StoreThread {
             StoreJob::Query(query) => self.queries.push_back(query),
             StoreJob::Unpin(id) => self.pins.unpin(&mut self.store, id),
             StoreJob::FlushDone { result, took } => self.flush_done(result, took),
-            StoreJob::Defragment(reply) => self.defragments.push(reply),
+            StoreJob::Defragment(reply) => self.ask_to_defragment(reply),
             StoreJob::DefragmentDone(result) => self.defragment_done(result),
             StoreJob::FlushAll => self.flush.hurry(),
             StoreJob::Beat => {}
@@ -472,12 +475,27 @@ impl StoreThread {
         }
     }
 
+    fn ask_to_defragment(&mut self, reply: Arc<Reply<Result<(), String>>>) {
+        self.defragments.push(reply);
+        self.defragment_after = self.store.compacted();
+        if self.waits_for_removal() {
+            self.flush.hurry();
+        }
+    }
+
+    /// Compacted history is removed first, or the copy would keep it. A pin or a full disk may last, so they end the wait.
+    fn waits_for_removal(&self) -> bool {
+        let log_lacks_room = self.room_again_at.is_some() && self.durable < self.store.applied().index;
+        let goes_on = self.store.is_removing() && !self.flush.lacks_room() && !log_lacks_room;
+        goes_on && !self.store.is_removed(self.defragment_after)
+    }
+
     fn start_defragment(&mut self) {
         if self.store.receive_mark().is_some() {
             return self.answer_defragments(&Err(Error::NotReady.to_string()));
         }
         // If a flush is under way, this is called again when it ends.
-        self.defragmenting = self.flush.start_defragment(&mut self.store);
+        self.defragmenting = !self.waits_for_removal() && self.flush.start_defragment(&mut self.store);
     }
 
     fn defragment_done(&mut self, result: Result<DefragmentReport, StoreError>) {
@@ -489,6 +507,12 @@ impl StoreThread {
                     before.file_bytes,
                     after.file_bytes
                 );
+                if !self.store.is_removed(self.defragment_after) {
+                    log::warn!(
+                        "the database still has compacted history, which a client or a peer was reading, or for whose removal \
+                         there was no room: `solder defrag` may give more room later"
+                    );
+                }
                 Ok(())
             }
             Err(StoreError::Full { what }) => Err(what),

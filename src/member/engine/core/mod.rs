@@ -495,7 +495,7 @@ impl Core {
                 self.feed(Event::Transfer(done));
             }
             Report::NoRoomForTransfer(what) => self.transfers.stand_still(what),
-            Report::Answered(answered) => answered.iter().for_each(|answered| answered.wake()),
+            Report::Answered(answered) => answered.iter().for_each(|answered| answered.deliver()),
             Report::Flushed { index, usage, pending_bytes, took } => {
                 self.positions.flushed = index;
                 took.into_iter().for_each(|took| self.figures.flushes.add(took));
