@@ -198,6 +198,9 @@ fn options() -> Options {
         tail_bytes_max: 1_000,
         apply_bytes_max: 2_000,
         reads_max: 4,
+        relay_fanout: 2,
+        relay_check_ticks: 40,
+        relay_busy_entries: 2,
         bugs: Bugs::default(),
     }
 }

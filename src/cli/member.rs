@@ -7,8 +7,8 @@ use crate::{
     client::ClientError,
     input,
     rpc::{
-        ClusterRolesResponse, Member, MemberAddRequest, MemberEndRequest, MemberEndResponse,
-        MemberListRequest, MemberPromoteRequest, MemberUpdateRequest,
+        ClusterPositionsRequest, ClusterRolesResponse, Member, MemberAddRequest, MemberEndRequest,
+        MemberEndResponse, MemberListRequest, MemberPromoteRequest, MemberUpdateRequest,
     },
     types::Error,
 };
@@ -17,6 +17,10 @@ use crate::{
 pub(super) enum Command {
     /// List the members.
     List {
+        /// Show how far behind each member is, and which member feeds it. Where the cluster chooses its voters, that is the default,
+        /// except for plain lines in a pipe.
+        #[arg(long)]
+        positions: bool,
         /// Ignored, as by etcdctl.
         #[arg(hide = true)]
         ignored: Vec<String>,
@@ -69,7 +73,7 @@ pub(super) struct Update {
 /// Called `etcdctl`, the command prints exactly what etcdctl prints.
 pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
     match command {
-        Command::List { .. } => list(session).await,
+        Command::List { positions, .. } => list(positions, session).await,
         Command::Add(arguments) => add(arguments, session).await,
         Command::Remove { member, stolen } => {
             // A name may look like an id.
@@ -158,7 +162,7 @@ fn tell_of_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     }
 }
 
-async fn list(session: &Session) -> Result<(), Failure> {
+async fn list(wants_positions: bool, session: &Session) -> Result<(), Failure> {
     let members = session.members().await?;
     // etcd's members do not have this call. If it fails, the members are listed without it.
     let known = if session.as_etcdctl {
@@ -166,7 +170,19 @@ async fn list(session: &Session) -> Result<(), Failure> {
     } else {
         session.client.cluster_roles().await.unwrap_or_default()
     };
-    session.print(&Answer::Members(&members, &known))
+    // Scripts take the rest of a line for WHY.
+    let is_for_script =
+        session.style.format == Format::Simple && !std::io::IsTerminal::is_terminal(&std::io::stdout());
+    let positions = match wants_positions || !known.roles.is_empty() && !is_for_script {
+        true => session.client.call(&ClusterPositionsRequest {}).await.unwrap_or_default().positions,
+        false => Vec::new(),
+    };
+    if wants_positions && positions.is_empty() && members.members.len() > 1 {
+        tell!(
+            "Warning: the positions are not known: there is no leader, or its build or that of the asked member is older"
+        );
+    }
+    session.print(&Answer::Members(&members, &known, &positions))
 }
 
 async fn add(arguments: Add, session: &Session) -> Result<(), Failure> {

@@ -30,7 +30,7 @@
 //! - A member with a key in the member table must show that key on each connection, whichever side made it, before anything that
 //!   it says counts. A successor that the key itself has named is as good (`identity::handover`).
 //! - TCP itself detects failed links: a connection ends when data is not acknowledged within `Limits::silence_timeout`, and each
-//!   side sends a ping at least every `Limits::beat`. Raft detects a peer that is connected but hangs.
+//!   side sends a ping or a pong about every `Limits::beat`. Raft detects a peer that is connected but hangs.
 //! - The engine learns at once of a new connection (`PeerEvent::Met`) and of a process that died, since its connections were
 //!   closed (`PeerEvent::Lost`).
 //!

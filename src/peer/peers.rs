@@ -309,10 +309,12 @@ fn look_after(peer: &Peer) {
         for connection in lane.connections() {
             let idle = connection.beat();
             let is_kept = peer.keeps(purpose) && lane.sends_on(connection.number);
+            // A pong tests the link as well as a ping. Only voters need their own round trips.
+            let is_tested = connection.was_pinged.take() && !is_kept && !connection.is_dialled;
             // Only the side that made the connection knows whether it would make it again.
             if idle >= IDLE_BEATS && connection.is_dialled && !is_kept {
                 connection.end(Bye::Idle);
-            } else if purpose == Purpose::Urgent {
+            } else if purpose == Purpose::Urgent && !is_tested {
                 connection.ping();
             }
         }

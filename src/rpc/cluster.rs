@@ -13,6 +13,7 @@ calls! {
     "/v3/cluster/settings" = Read CLUSTER.Settings: ClusterSettingsRequest => ClusterSettingsResponse;
     "/v3/cluster/settings/set" = Write CLUSTER.SetSettings: ClusterSetRequest => ClusterSettingsResponse;
     "/v3/cluster/roles" = Read CLUSTER.Roles: ClusterRolesRequest => ClusterRolesResponse;
+    "/v3/cluster/positions" = Read CLUSTER.Positions: ClusterPositionsRequest => ClusterPositionsResponse;
 }
 
 message! {
@@ -157,6 +158,25 @@ message! {
         roles: Vec<MemberRole> = 2,
         /// Members that do not run, or have no connection to the others.
         unreached: Vec<UnreachedMember> = 3,
+    }
+
+    /// How far behind the members are. Solder's own.
+    pub struct ClusterPositionsRequest {}
+
+    pub struct ClusterPositionsResponse {
+        header: Option<ResponseHeader> = 1,
+        /// All but the leader. Empty without one, or if its build is older.
+        positions: Vec<MemberPosition> = 2,
+    }
+
+    pub struct MemberPosition {
+        id: u64 = 1 "ID",
+        /// The member that sends it entries.
+        source: u64 = 2,
+        /// Committed entries that it lacks. -1: it has not told this leader.
+        behind: i64 = 3,
+        /// That was so this many seconds ago.
+        age: u64 = 4,
     }
 
     pub struct UnreachedMember {

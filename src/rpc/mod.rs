@@ -65,12 +65,12 @@ pub use auth::{
 pub use bytes::{base64, base64_pieces};
 pub use call::{Call, Kind, StreamCall, Target, service};
 pub use cluster::{
-    ClusterRolesRequest, ClusterRolesResponse, ClusterSetRequest, ClusterSettingsRequest,
-    ClusterSettingsResponse, KnownMember, KnownMembersResponse, Member, MemberAddRequest, MemberAddResponse,
-    MemberEndRequest, MemberEndResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
-    MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberRenewKeyOfRequest,
-    MemberRenewKeyRequest, MemberRenewKeyResponse, MemberRole, MemberUpdateRequest, MemberUpdateResponse,
-    UnreachedMember,
+    ClusterPositionsRequest, ClusterPositionsResponse, ClusterRolesRequest, ClusterRolesResponse,
+    ClusterSetRequest, ClusterSettingsRequest, ClusterSettingsResponse, KnownMember, KnownMembersResponse,
+    Member, MemberAddRequest, MemberAddResponse, MemberEndRequest, MemberEndResponse, MemberListRequest,
+    MemberListResponse, MemberPosition, MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest,
+    MemberRemoveResponse, MemberRenewKeyOfRequest, MemberRenewKeyRequest, MemberRenewKeyResponse, MemberRole,
+    MemberUpdateRequest, MemberUpdateResponse, UnreachedMember,
 };
 pub use enums::{
     AlarmAction, AlarmType, CompareResult, CompareTarget, DowngradeAction, EventType, FilterType,

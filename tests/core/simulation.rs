@@ -39,21 +39,37 @@ const SEEDS_FOR_A_BUG: u64 = 100;
 
 #[test]
 fn seeds() {
-    simulation::quiet_panics();
-    let seeds = seeds::asked_for(SEEDS);
-    let (total, failures) = run_all(seeds.clone());
-    for Failure { seed, reason } in &failures {
-        eprintln!("SEED={seed} cargo test --test simulation seeds\n    {reason}");
-    }
-    eprintln!("{} seeds: {total:?}", seeds.end - seeds.start);
-    assert!(failures.is_empty(), "{} of {} seeds failed", failures.len(), seeds.end - seeds.start);
-    if seeds == SEEDS {
+    if let Some(total) = assert_all_pass("seeds", SEEDS, simulation::run) {
         assert_tried(&total);
     }
 }
 
+#[test]
+fn sources() {
+    if let Some(total) = assert_all_pass("sources", 0..500, simulation::run_with_sources) {
+        let Report { relayed, relayed_by_learners, returns, went_back, roles_changed, .. } = total;
+        assert!(relayed > 20_000 && relayed_by_learners > 2_000 && returns > 1_000, "{total:?}");
+        assert!(went_back > 50 && roles_changed > 100, "{total:?}");
+    }
+}
+
+type Run = fn(u64) -> Result<Report, Failure>;
+
+/// Gives the sum of the runs, unless the environment names other seeds than the usual ones.
+fn assert_all_pass(test: &str, usual: Range<u64>, run: Run) -> Option<Report> {
+    simulation::quiet_panics();
+    let seeds = seeds::asked_for(usual.clone());
+    let (total, failures) = run_all(seeds.clone(), run);
+    for Failure { seed, reason } in &failures {
+        eprintln!("SEED={seed} cargo test --test simulation {test}\n    {reason}");
+    }
+    eprintln!("{} seeds: {total:?}", seeds.end - seeds.start);
+    assert!(failures.is_empty(), "{} of {} seeds failed", failures.len(), seeds.end - seeds.start);
+    (seeds == usual).then_some(total)
+}
+
 /// Runs one seed per core at a time, and prints the progress every half minute.
-fn run_all(seeds: Range<u64>) -> (Report, Vec<Failure>) {
+fn run_all(seeds: Range<u64>, run: Run) -> (Report, Vec<Failure>) {
     let next = AtomicU64::new(seeds.start);
     let results = Mutex::new((Report::default(), Vec::new()));
     let told = Mutex::new(Instant::now());
@@ -65,7 +81,7 @@ fn run_all(seeds: Range<u64>) -> (Report, Vec<Failure>) {
                     if seed >= seeds.end {
                         return;
                     }
-                    let result = simulation::run(seed);
+                    let result = run(seed);
                     let mut results = results.lock().expect("no panic while held");
                     match result {
                         Ok(report) => results.0.add(&report),
@@ -74,7 +90,8 @@ fn run_all(seeds: Range<u64>) -> (Report, Vec<Failure>) {
                     let mut told = told.lock().expect("no panic while held");
                     if told.elapsed() > Duration::from_secs(30) {
                         *told = Instant::now();
-                        eprintln!("at seed {seed} of {seeds:?}, {} failed", results.1.len());
+                        let failed: Vec<u64> = results.1.iter().map(|one: &Failure| one.seed).collect();
+                        eprintln!("at seed {seed} of {seeds:?}, failed: {failed:?}");
                     }
                 }
             });

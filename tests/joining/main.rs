@@ -26,6 +26,7 @@
 //!   networks  a board in several networks; IPv6 alone
 //!   waiting   what a board answers until it is admitted
 //!   etcds     real etcd members, which use a token of the same discovery service
+//!   sources   learners whose sources are killed and stopped
 //!   scale     what clusters of different sizes cost; run by hand
 //!                 |
 //!                 v
@@ -59,6 +60,7 @@ mod runner;
 mod scale;
 mod services;
 mod site;
+mod sources;
 #[path = "../support/mod.rs"]
 pub mod support;
 mod together;
@@ -83,6 +85,7 @@ fn main() -> ExitCode {
         restored::SCENES,
         crowd::SCENES,
         voters::SCENES,
+        sources::SCENES,
         refused::SCENES,
         invited::SCENES,
         laptop::SCENES,

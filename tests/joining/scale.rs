@@ -7,7 +7,8 @@
 //! ```
 //!
 //! All members are processes on this machine. They are connected over loopback, and their data is in `TMPDIR`; if that is on a
-//! disk, they share it. The clients ask the leader. `CLUSTERS=3,5,3+20` sets the number of voters and learners of each cluster,
+//! disk, they share it. The clients ask the leader. `CLUSTERS=3,5,3+20` sets the number of voters and learners of each cluster
+//! (with `3+20+house` each board has four devices and a service),
 //! and `SECONDS_OF_PUTS=..` and `SECONDS_IDLE=..` set how long it measures. It needs root, because `ss` shows the owner of a
 //! connection only to root.
 
@@ -29,21 +30,31 @@ use crate::{
     site::unsigned,
     support::{
         client::{Client, Trouble, b64},
+        follower::Follower,
         net::loudly,
         server::{Server, binary, free_address},
     },
 };
 
-const CLUSTERS: &str = "3,5,7,3+20,3+50,3+100";
+const CLUSTERS: &str = "3,5,7,3+20,3+50,3+100,3+100+house";
 const CLIENTS: usize = 16;
 const VALUE_BYTES: usize = 128;
 /// The number of boards that join at the same time.
 const TOGETHER: usize = 10;
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Time for the work that is left over after a start.
-const SETTLING: Duration = Duration::from_secs(5);
+const SETTLING: Duration = Duration::from_secs(10);
 /// The unit of the CPU times in `/proc/PID/stat`.
 const CPU_TICK: Duration = Duration::from_millis(10);
+
+/// What each board of a house has.
+const HOUSE: &str = r#"gpio = "simulated"
+devices.lamp = { line = "GPIO17", direction = "output" }
+devices.fan = { line = "GPIO18", direction = "output" }
+devices.button = { line = "GPIO27" }
+devices.door = { line = "GPIO22" }
+service.sensor = { port = 5683, udp = true }
+"#;
 
 pub(crate) const BY_HAND: &[Scene] = scenes![what_a_cluster_costs];
 
@@ -56,35 +67,37 @@ fn what_a_cluster_costs() {
 }
 
 fn measure(size: &str) -> Figures {
-    let (voters, learners) = size.split_once('+').unwrap_or((size, "0"));
+    let members = size.trim_end_matches("+house");
+    let (voters, learners) = members.split_once('+').unwrap_or((members, "0"));
     let number = |text: &str| text.parse::<usize>().expect("a number");
-    let cluster = Cluster::found(number(voters)).grow(number(learners));
+    let cluster = Cluster::found(number(voters), members != size).grow(number(learners));
     let figures = cluster.measure();
     println!("{HEAD}\n{}", figures.row(size));
     figures
 }
 
 /// The voters come first in the list. The processes end before their directories are removed.
-struct Cluster {
-    members: Vec<Server>,
+pub(crate) struct Cluster {
+    pub(crate) members: Vec<Server>,
+    is_house: bool,
     voters: usize,
     scratch: TempDir,
 }
 
 impl Cluster {
     /// Founds a cluster with a token of a discovery service, which ends once the cluster is formed.
-    fn found(voters: usize) -> Cluster {
+    pub(crate) fn found(voters: usize, is_house: bool) -> Cluster {
         let service = Server::fresh();
         let endpoint = service.address().to_string();
         let url = solder(&["discovery", "new", "--size", &voters.to_string(), "--endpoints", &endpoint]);
         let scratch = TempDir::new().expect("a temporary directory");
-        let mut cluster = Cluster { members: Vec::new(), voters, scratch };
+        let mut cluster = Cluster { members: Vec::new(), is_house, voters, scratch };
         cluster.launch(voters, &["--discovery", &url, "--voters", &voters.to_string()]);
         cluster.wait_for(voters);
         cluster
     }
 
-    fn grow(mut self, learners: usize) -> Cluster {
+    pub(crate) fn grow(mut self, learners: usize) -> Cluster {
         let endpoint = self.members[0].address().to_string();
         let url = solder(&["invite", "--role", "replica", "--endpoints", &endpoint]);
         let all = self.voters + learners;
@@ -103,7 +116,11 @@ impl Cluster {
             fs::create_dir(&home).expect("a directory");
             let (name, peers) =
                 (format!("--name={name}"), format!("--listen-peer-urls=https://{}", free_address()));
-            let all: Vec<&str> = [name.as_str(), &peers].into_iter().chain(flags.iter().copied()).collect();
+            let settings = home.join("solder.toml");
+            fs::write(&settings, if self.is_house { HOUSE } else { "" }).expect("room");
+            let (settings, dns) =
+                (format!("--config-file={}", settings.display()), format!("--dns={}", free_address()));
+            let all = [&[&name, &peers, &settings, &dns, "--no-mdns"], flags].concat();
             let mut member = Server::stopped(&home, &all);
             member.launch();
             self.members.push(member);
@@ -139,32 +156,72 @@ impl Cluster {
     fn measure(&self) -> Figures {
         thread::sleep(SETTLING);
         let place = self.leader();
-        let (leader, learner) = (&self.members[place], self.members.get(self.voters));
+        let leader = &self.members[place];
+        if self.is_house {
+            let endpoint = leader.address().to_string();
+            let keys = solder(&["get", "", "--prefix", "--keys-only", "--endpoints", &endpoint]);
+            let published = ["/door/info", "services/sensor/"].map(|part| keys.matches(part).count());
+            assert_eq!(published, [self.members.len(); 2], "{keys}");
+        }
         let time = seconds("SECONDS_IDLE", 60);
-        let before = (Look::at(leader), learner.map(Look::at));
+        // A minute after the last change, members write down what is committed.
+        thread::sleep(seconds("SECONDS_SETTLING", 0));
+        let before = self.look();
         thread::sleep(time);
-        let idle = Look::at(leader).since(&before.0);
-        let learner_idle = learner.zip(before.1).map(|(learner, before)| Look::at(learner).since(&before));
+        let mut done: Vec<Done> =
+            self.look().iter().zip(&before).map(|(now, before)| now.since(before)).collect();
+        let idle = done[place];
+        done.drain(..self.voters);
+        done.sort_by_key(|learner| learner.traffic.packets);
+        let learners_idle = [done.get(done.len() / 2).copied(), done.last().copied()];
         let anonymous_idle = self.anonymous();
-        let before = Look::at(leader);
-        let others_before: Duration = self.members.iter().map(cpu).sum();
+        let spread = self.spread(leader);
+        let before = self.look();
         let (puts, took) = put_for(leader.address(), seconds("SECONDS_OF_PUTS", 8));
         // Learners may still be behind. Their remaining work is caused by these puts, so it is measured, too.
         self.wait_until_all_have_all(leader);
-        let loaded = Look::at(leader).since(&before);
-        let all_cpu = self.members.iter().map(cpu).sum::<Duration>() - others_before;
+        let after = self.look();
+        let loaded = after[place].since(&before[place]);
+        let all_cpu = after.iter().zip(&before).map(|(now, before)| now.cpu - before.cpu).sum();
         assert_eq!(self.leader(), place, "another one leads now: measure again");
         Figures {
             puts,
+            spread,
             took,
             idle,
-            learner_idle,
+            learners_idle,
             idle_for: time,
             loaded,
             all_cpu,
             anonymous_idle,
             anonymous: self.anonymous(),
         }
+    }
+
+    fn look(&self) -> Vec<Look> {
+        let asked =
+            Command::new("ss").arg("-tinpOH").args(["state", "established"]).output().expect("ss runs");
+        let sockets = String::from_utf8(asked.stdout).expect("text");
+        self.members.iter().map(|member| Look::at(member, &sockets)).collect()
+    }
+
+    /// The median time from a put until the watches on all members have told it.
+    fn spread(&self, leader: &Server) -> Duration {
+        let mut client = leader.client();
+        let first = client.put(b"spread", b"").expect("it serves");
+        let watches: Vec<_> =
+            self.members.iter().map(|member| Follower::new(member.address(), b"spread", first)).collect();
+        let mut times = [(); 21].map(|()| {
+            thread::sleep(Duration::from_millis(250));
+            let (began, revision) = (Instant::now(), client.put(b"spread", b"").expect("it serves"));
+            while watches.iter().any(|watch| watch.last() < revision) {
+                assert!(began.elapsed() < PATIENCE, "a member never gets revision {revision}");
+                thread::sleep(Duration::from_micros(500));
+            }
+            began.elapsed()
+        });
+        times.sort_unstable();
+        times[times.len() / 2]
     }
 
     fn wait_until_all_have_all(&self, leader: &Server) {
@@ -196,6 +253,7 @@ impl Cluster {
 
 /// What a process has done up to a moment.
 struct Look {
+    written_bytes: u64,
     cpu: Duration,
     wakeups: u64,
     /// The key consists of the addresses of both ends, because connections may end and others begin between two measurements.
@@ -210,15 +268,22 @@ struct Traffic {
 }
 
 /// What a process has done between two moments.
+#[derive(Clone, Copy)]
 struct Done {
+    written_bytes: u64,
     cpu: Duration,
     wakeups: u64,
     traffic: Traffic,
 }
 
 impl Look {
-    fn at(server: &Server) -> Look {
-        Look { cpu: cpu(server), wakeups: server.wakeups(), connections: connections(server) }
+    fn at(server: &Server, sockets: &str) -> Look {
+        Look {
+            written_bytes: server.written_bytes(),
+            cpu: cpu(server),
+            wakeups: server.wakeups(),
+            connections: connections(server, sockets),
+        }
     }
 
     fn since(&self, before: &Look) -> Done {
@@ -228,7 +293,12 @@ impl Look {
             traffic.packets += now.packets - then.packets;
             traffic.bytes_sent += now.bytes_sent - then.bytes_sent;
         }
-        Done { cpu: self.cpu - before.cpu, wakeups: self.wakeups - before.wakeups, traffic }
+        Done {
+            written_bytes: self.written_bytes - before.written_bytes,
+            cpu: self.cpu - before.cpu,
+            wakeups: self.wakeups - before.wakeups,
+            traffic,
+        }
     }
 }
 
@@ -240,11 +310,9 @@ fn cpu(server: &Server) -> Duration {
 }
 
 /// The connections with peers. Clients use another port.
-fn connections(server: &Server) -> BTreeMap<String, Traffic> {
-    let asked = Command::new("ss").arg("-tinpOH").args(["state", "established"]).output().expect("ss runs");
+fn connections(server: &Server, sockets: &str) -> BTreeMap<String, Traffic> {
     let (owner, clients) = (format!("pid={},", server.id()), server.address().to_string());
-    let text = String::from_utf8(asked.stdout).expect("text");
-    let lines = text.lines().filter(|line| line.contains(&owner) && !line.contains(&clients));
+    let lines = sockets.lines().filter(|line| line.contains(&owner) && !line.contains(&clients));
     lines.map(connection).collect()
 }
 
@@ -299,34 +367,39 @@ fn put_on(address: SocketAddr, client: usize, until: Instant) -> u64 {
 struct Figures {
     puts: u64,
     took: Duration,
+    spread: Duration,
     loaded: Done,
     all_cpu: Duration,
     idle: Done,
-    learner_idle: Option<Done>,
+    /// The median by packets, and the busiest.
+    learners_idle: [Option<Done>; 2],
     idle_for: Duration,
     anonymous_idle: (u64, Option<u64>),
     anonymous: (u64, Option<u64>),
 }
 
 const HEAD: &str = "\
-| members | puts/s | leader a put: CPU, bytes, packets | all a put: CPU | anonymous, idle: voter, learner | after the puts \
-| idle leader: packets/min, wake-ups/min, CPU | idle learner |\n|---|---|---|---|---|---|---|---|";
+| members | puts/s | leader a put: CPU, bytes, packets | all a put: CPU | to the last board | anonymous, idle: voter, learner | after the puts \
+| idle leader: packets/min, wake-ups/min, CPU, bytes written | idle learner | busiest one |\n|---|---|---|---|---|---|---|---|---|---|";
 
 impl Figures {
     fn row(&self, size: &str) -> String {
         let a_put = |cpu: Duration| cpu.as_secs_f64() * 1e6 / self.puts as f64;
         let traffic = self.loaded.traffic;
         format!(
-            "| {size} | {:.0} | {:.0} us, {:.0}, {:.2} | {:.0} us | {} | {} | {} | {} |",
+            "| {size} | {:.0} | {:.0} µs, {:.0}, {:.2} | {:.0} µs | {:.1} ms | {} | {} | {} | {} |",
             self.puts as f64 / self.took.as_secs_f64(),
             a_put(self.loaded.cpu),
             traffic.bytes_sent as f64 / self.puts as f64,
             traffic.packets as f64 / self.puts as f64,
             a_put(self.all_cpu),
+            self.spread.as_secs_f64() * 1e3,
             megabytes(self.anonymous_idle),
             megabytes(self.anonymous),
             self.a_minute(&self.idle),
-            self.learner_idle.as_ref().map_or_else(String::new, |idle| self.a_minute(idle)),
+            self.learners_idle
+                .map(|idle| idle.map_or_else(String::new, |idle| self.a_minute(&idle)))
+                .join(" | "),
         )
     }
 
@@ -334,7 +407,12 @@ impl Figures {
         let minutes = self.idle_for.as_secs_f64() / 60.0;
         let rate = |count: u64| count as f64 / minutes;
         let share = idle.cpu.as_secs_f64() / self.idle_for.as_secs_f64() * 100.0;
-        format!("{:.0}, {:.0}, {share:.2} %", rate(idle.traffic.packets), rate(idle.wakeups))
+        format!(
+            "{:.0}, {:.0}, {share:.2} %, {}",
+            rate(idle.traffic.packets),
+            rate(idle.wakeups),
+            idle.written_bytes
+        )
     }
 }
 
@@ -348,8 +426,8 @@ fn seconds(name: &str, default: u64) -> Duration {
     Duration::from_secs(env::var(name).map_or(default, |text| text.parse().expect("a number")))
 }
 
-/// Runs a command that prints one line, and gives this line.
-fn solder(arguments: &[&str]) -> String {
+/// Runs a command that must succeed, and gives its output.
+pub(crate) fn solder(arguments: &[&str]) -> String {
     let ended = Command::new(binary()).args(arguments).stdin(Stdio::null()).output().expect("it runs");
     assert!(ended.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&ended.stderr));
     String::from_utf8(ended.stdout).expect("text").trim().to_owned()

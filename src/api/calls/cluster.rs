@@ -178,6 +178,22 @@ impl Serve for rpc::ClusterRolesRequest {
     }
 }
 
+impl Serve for rpc::ClusterPositionsRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Known)
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ClusterPositionsResponse, Fault> {
+        let positions = api.member.positions().await.into_iter().map(|(one, age)| rpc::MemberPosition {
+            id: one.id.0,
+            source: one.source.0,
+            behind: one.behind.and_then(|behind| behind.try_into().ok()).unwrap_or(-1),
+            age: age.as_secs(),
+        });
+        Ok(rpc::ClusterPositionsResponse { header: header(api), positions: positions.collect() })
+    }
+}
+
 /// Headers of these calls have no revision.
 fn header(api: &Api) -> Option<rpc::ResponseHeader> {
     Some(api.header_at(Revision(0)))

@@ -168,6 +168,7 @@ static CALLS: &[Row] = &[
     unary::<rpc::ClusterSettingsRequest>(),
     unary::<rpc::ClusterSetRequest>(),
     unary::<rpc::ClusterRolesRequest>(),
+    unary::<rpc::ClusterPositionsRequest>(),
     unary::<rpc::InviteRequest>(),
     unary::<rpc::InviteListRequest>(),
     unary::<rpc::InviteRevokeRequest>(),

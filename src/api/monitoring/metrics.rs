@@ -21,6 +21,7 @@ pub(in crate::api) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Re
     let mut page = Page(String::with_capacity(8 << 10));
     page.member(&api.member.figures());
     page.peers(api.member.id(), &api.member.peer_figures());
+    page.positions(api);
     page.promotions(&api.counters);
     page.cluster(api.member.cluster_level());
     if let Ok(status) = api.member.status().await {
@@ -166,6 +167,25 @@ impl Page {
     }
 
     /// etcd's leader counts these; here the member that was asked does.
+    fn positions(&mut self, api: &Api) {
+        if let Some(source) = api.member.source() {
+            metrics! { self,
+                gauges "solder_source" = [(format!("source=\"{source}\""), 1)], "The member that sends this one its entries.";
+            }
+        }
+        let known = api.member.positions_here().into_iter().filter_map(|(one, age)| {
+            let labels = format!("member=\"{}\",source=\"{}\"", one.id, one.source);
+            Some(((labels.clone(), one.behind?), (labels, age.as_secs())))
+        });
+        let (behind, ages): (Vec<_>, Vec<_>) = known.unzip();
+        if !behind.is_empty() {
+            metrics! { self,
+                gauges "solder_member_behind_entries" = behind, "On the leader: committed entries that a member lacks.";
+                gauges "solder_member_position_age_seconds" = ages, "On the leader: how long ago that was so.";
+            }
+        }
+    }
+
     fn promotions(&mut self, counters: &Counters) {
         metrics! { self,
             counter "etcd_server_learner_promote_successes" = counters.promoted.get(), "The total number of successful learner promotions that this member was asked for.";

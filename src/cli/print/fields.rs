@@ -69,7 +69,7 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
                 line!(out, "");
             }
         }
-        Answer::Members(response, known) => {
+        Answer::Members(response, known, positions) => {
             header(&response.header, out);
             for member in &response.members {
                 line!(out, "\"ID\" : {}", member.id);
@@ -88,6 +88,11 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
                     let role = role_of(&known.roles, member.id);
                     line!(out, "\"Since\" : {}", role.since);
                     line!(out, "\"Why\" : {}", quote(role.why.as_bytes()));
+                }
+                if let Some(position) = positions.iter().find(|position| position.id == member.id) {
+                    line!(out, "\"Source\" : {}", position.source);
+                    line!(out, "\"Behind\" : {}", position.behind);
+                    line!(out, "\"Age\" : {}", position.age);
                 }
                 line!(out, "");
             }

@@ -6,7 +6,8 @@ use crate::{
     cli::go,
     rpc::{
         self, AccessStatus, ClusterRolesResponse, Form, InviteStatus, LeaseTimeToLiveResponse, Member,
-        MemberListResponse, ResponseHeader, ResponseOp, StatusResponse, TxnResponse, Value, WatchResponse,
+        MemberListResponse, MemberPosition, ResponseHeader, ResponseOp, StatusResponse, TxnResponse, Value,
+        WatchResponse,
     },
 };
 
@@ -70,7 +71,7 @@ pub(super) fn print(answer: &Answer<'_>, style: &Style, out: &mut Vec<u8>) -> bo
             };
             with_header(&response.header).list("invites", response.invites.iter().map(one)).end()
         }
-        Answer::Members(response, known) => members(response, known, style.hex),
+        Answer::Members(response, known, positions) => members(response, known, positions, style.hex),
         Answer::Health(all) => array(all.iter().map(health)),
         Answer::Status(all) => array(all.iter().map(|(endpoint, response)| status(endpoint, response))),
         Answer::Hashes(all) => {
@@ -211,15 +212,20 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
 
 /// `--hex` changes the members' ids. Where there is nothing beyond what etcd prints, it also changes the header's, and the name of one
 /// field, as in etcdctl.
-fn members(response: &MemberListResponse, known: &ClusterRolesResponse, hex: bool) -> String {
-    let is_plain = known.roles.is_empty() && known.unreached.is_empty();
+fn members(
+    response: &MemberListResponse,
+    known: &ClusterRolesResponse,
+    positions: &[MemberPosition],
+    hex: bool,
+) -> String {
+    let is_plain = known.roles.is_empty() && known.unreached.is_empty() && positions.is_empty();
     if is_plain && !hex {
         return of(response);
     }
     let id = |id: u64| if hex { string(&format!("{id:x}")) } else { id.to_string() };
     let member = |member: &Member| {
         let role = role_of(&known.roles, member.id);
-        Object::new()
+        let object = Object::new()
             .raw("ID", id(member.id))
             .field("name", &member.name)
             .field("peerURLs", &member.peer_urls)
@@ -227,8 +233,11 @@ fn members(response: &MemberListResponse, known: &ClusterRolesResponse, hex: boo
             .field("isLearner", &member.is_learner)
             .field("unreachable", &is_unreached(known, member.id))
             .field("since", &role.since)
-            .field("why", &role.why)
-            .end()
+            .field("why", &role.why);
+        match positions.iter().find(|position| position.id == member.id) {
+            Some(at) => object.raw("source", id(at.source)).raw("behind", at.behind).raw("age", at.age).end(),
+            None => object.end(),
+        }
     };
     let object = if is_plain {
         let given = response.header.clone().unwrap_or_default();

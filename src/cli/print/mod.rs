@@ -64,7 +64,7 @@ pub(super) enum Answer<'a> {
     Leases(&'a rpc::LeaseLeasesResponse),
     Alarms(&'a rpc::AlarmResponse),
     /// The members, and what else is known about them: nothing for scripts that call the binary etcdctl.
-    Members(&'a rpc::MemberListResponse, &'a rpc::ClusterRolesResponse),
+    Members(&'a rpc::MemberListResponse, &'a rpc::ClusterRolesResponse, &'a [rpc::MemberPosition]),
     MemberChanged {
         id: u64,
         /// For example "removed from".

@@ -6,7 +6,9 @@ use super::{Answer, Health, is_unreached, role_of};
 use crate::{
     cli::{access, go, invite},
     logging,
-    rpc::{ClusterRolesResponse, ClusterSettingsResponse, HashKVResponse, Member, StatusResponse},
+    rpc::{
+        ClusterRolesResponse, ClusterSettingsResponse, HashKVResponse, Member, MemberPosition, StatusResponse,
+    },
 };
 
 /// The cells of a row, each with the head of its column.
@@ -17,7 +19,9 @@ type Table = (Vec<&'static str>, Vec<Vec<String>>);
 
 pub(super) fn rows(answer: &Answer<'_>) -> Option<Table> {
     Some(match answer {
-        Answer::Members(response, known) => table(&response.members, |one| member(one, known)),
+        Answer::Members(response, known, positions) => table(&response.members, |one| {
+            [member(one, known), position(one, &response.members, positions)].concat()
+        }),
         Answer::Status(all) => table(all, status),
         Answer::Hashes(all) => table(all, |(endpoint, response): &(String, HashKVResponse)| {
             vec![("Endpoint", endpoint.clone()), ("Hash", response.hash.to_string())]
@@ -95,6 +99,23 @@ fn member(member: &Member, known: &ClusterRolesResponse) -> Row {
         row.extend([("Since", since), ("Why", role.why)]);
     }
     row
+}
+
+fn position(member: &Member, all: &[Member], positions: &[MemberPosition]) -> Row {
+    let (source, behind) = match positions.iter().find(|position| position.id == member.id) {
+        _ if positions.is_empty() => return Row::new(),
+        None => ("-".to_owned(), "-".to_owned()),
+        Some(&MemberPosition { source, behind, age, .. }) => {
+            let named = all.iter().find(|one| one.id == source && !one.name.is_empty());
+            let behind = match (behind, age) {
+                (..0, _) => "not known".to_owned(),
+                (_, 0) => format!("{behind} behind"),
+                _ => format!("{behind} behind {age} s ago"),
+            };
+            (named.map_or_else(|| format!("from {source:x}"), |one| format!("from {}", one.name)), behind)
+        }
+    };
+    vec![("Source", source), ("Entries", behind)]
 }
 
 fn status((endpoint, status): &(String, StatusResponse)) -> Row {

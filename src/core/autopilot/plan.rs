@@ -213,11 +213,12 @@ impl<'a> Plan<'a> {
         self.dead().max_by_key(|member| (member.unreached_for, member.id)).map(|member| member.id)
     }
 
-    /// The voter that is missed least, never this one: the one that has been unreachable for longest, else the newest.
+    /// The voter that is missed least, never this one: the one that has been unreachable for longest, else one that is behind, else the
+    /// newest. A voter whose link works in one direction only is heard from, but never catches up.
     fn least(&self) -> Option<NodeId> {
         let others = self.voters().filter(|voter| voter.id != self.me);
         others
-            .max_by_key(|voter| (voter.unreached_for, Reverse(voter.role_for), voter.id))
+            .max_by_key(|voter| (voter.unreached_for, !voter.is_caught_up, Reverse(voter.role_for), voter.id))
             .map(|voter| voter.id)
     }
 }

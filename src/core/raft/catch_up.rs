@@ -25,6 +25,7 @@ impl Node {
             self.become_follower(self.hard_state.term, None);
         }
         self.catching_up = true;
+        self.relaying.defers_writes = false;
     }
 
     /// Tells whether the store as of `at` would be ahead of this node. For a node that does not know its cluster yet, even an

@@ -53,6 +53,7 @@ impl Node {
     /// the leader is heard again.
     pub fn peer_lost(&mut self, id: NodeId) {
         self.peer_unmet(id);
+        self.relay_lost(id);
         if self.leader != Some(id) || id == self.options.id {
             return;
         }
@@ -97,6 +98,7 @@ impl Node {
         if !pre {
             self.met = None;
             self.hard_state = HardState { term, vote: Some(own) };
+            self.relaying.begin_term();
         }
         let message = Message::VoteRequest { pre, last: self.log.last(), transfer };
         let others: Vec<NodeId> =
@@ -234,6 +236,7 @@ impl Node {
         if term > self.hard_state.term {
             self.hard_state = HardState { term, vote: self.storage.no_vote() };
             self.doubt_leader();
+            self.relaying.begin_term();
         }
         self.leader = leader;
         self.forget_who_knows_of_room();

@@ -14,14 +14,16 @@ use super::{
     proposals::Proposals,
     quorum,
     reads::Reads,
+    relay::Tree,
     room::NO_ROOM,
     transfer::Transfer,
 };
 
 #[derive(Debug)]
 pub(super) struct Leader {
-    /// All other members.
+    /// All other members, except the learners that `tree` has given a source.
     pub(super) peers: BTreeMap<NodeId, Progress>,
+    pub(super) tree: Tree,
     pub(super) reads: Reads,
     pub(super) proposals: Proposals,
     /// The first entry of its term. Once it is committed, so is all that its predecessors committed.
@@ -40,6 +42,7 @@ impl Leader {
     pub(super) fn new(term_start: Index) -> Leader {
         Leader {
             peers: BTreeMap::new(),
+            tree: Tree::default(),
             reads: Reads::default(),
             proposals: Proposals::default(),
             term_start,
@@ -153,9 +156,8 @@ impl Node {
     /// Up-to-date learners need only know the leader, so they get one heartbeat per half election timeout. There may be a hundred
     /// of them, and at the full rate their heartbeats would dominate idle traffic. They answer the last round that was started.
     fn tick_learners(&mut self) {
+        let (often, seldom) = (self.options.heartbeat_ticks, self.learner_heartbeat_ticks());
         let State::Leader(leader) = &mut self.state else { return };
-        let often = self.options.heartbeat_ticks;
-        let seldom = often.max(self.options.election_ticks / 2);
         let round = leader.reads.round();
         let voters = &self.members.latest().voters;
         let mut heartbeats = Vec::new();

@@ -136,6 +136,10 @@ impl Log {
         self.bytes_between(self.applied.min(self.durable), self.last().index)
     }
 
+    pub(super) fn unwritten_bytes(&self) -> u64 {
+        self.bytes_between(self.written, self.last().index)
+    }
+
     pub(super) fn uncommitted_bytes(&self) -> u64 {
         self.bytes_between(self.commit, self.last().index)
     }
@@ -154,7 +158,12 @@ impl Log {
 
     /// The entries from `from` on: up to `bytes_max` bytes, but at least one, if there is one.
     pub(super) fn slice(&self, from: Index, bytes_max: u64) -> Vec<Entry> {
-        self.range(from, self.last().index, from.prev(), bytes_max)
+        self.slice_to(from, self.last().index, bytes_max)
+    }
+
+    /// The same, up to `last`.
+    pub(super) fn slice_to(&self, from: Index, last: Index, bytes_max: u64) -> Vec<Entry> {
+        self.range(from, last, from.prev(), bytes_max)
     }
 
     /// Entries `from ..= last` while those after `base` stay within `bytes_max`; the first after `base` always does.

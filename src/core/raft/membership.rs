@@ -105,22 +105,29 @@ impl Node {
         if let Some(refusal) = misfit(self.members.latest(), change) {
             return Err(refusal);
         }
-        if matches!(change, MembershipChange::Promote(_)) && !self.keeps_up(change.node()) {
-            return Err(Refusal::LearnerNotReady);
+        if let MembershipChange::Promote(learner) = change {
+            if !self.prepare_promotion(learner) {
+                return Err(Refusal::MembershipBusy);
+            }
+            if !self.keeps_up(learner) {
+                return Err(Refusal::LearnerNotReady);
+            }
         }
         self.append_proposal(Payload::Membership { id, change, info })?;
         self.follow_membership();
         Ok(())
     }
 
-    /// Leader: tells whether the peer gets entries without a break, and has acknowledged all but one window of them.
+    /// Leader: tells whether the peer gets entries without a break, and has acknowledged all but one window of them, or has a source.
     pub fn keeps_up(&self, id: NodeId) -> bool {
         let State::Leader(leader) = &self.state else { return false };
-        leader.peers.get(&id).is_some_and(|peer| {
-            peer.stage == Stage::Replicate
-                && peer.matched >= self.log.before().index
-                && self.log.bytes_between(peer.matched, self.log.last().index) <= self.options.window_bytes
-        })
+        leader.tree.is_fed(id)
+            || leader.peers.get(&id).is_some_and(|peer| {
+                peer.stage == Stage::Replicate
+                    && peer.matched >= self.log.before().index
+                    && self.log.bytes_between(peer.matched, self.log.last().index)
+                        <= self.options.window_bytes
+            })
     }
 
     /// Leader: keeps the progress of each member, and drops that of removed ones.
@@ -128,7 +135,8 @@ impl Node {
         let State::Leader(leader) = &mut self.state else { return };
         let membership = self.members.latest();
         leader.peers.retain(|id, _| membership.contains(*id));
-        for id in membership.members().filter(|id| *id != self.options.id) {
+        leader.tree.set_learners(&membership.learners, self.options.election_ticks);
+        for id in membership.members().filter(|id| *id != self.options.id && !leader.tree.is_fed(*id)) {
             leader.peers.entry(id).or_insert_with(|| Progress::new(self.log.last().index.next()));
         }
         if leader.transfer.as_ref().is_some_and(|transfer| !membership.voters.contains(&transfer.to)) {

@@ -89,6 +89,8 @@ pub enum Message {
     },
     /// The receiver should stand for election at once (thesis 3.10).
     TimeoutNow,
+    /// Only for members that have greeted with `Memory::relays`.
+    Relay(super::Relay),
 }
 
 /// Why a request that was passed on is refused, by the leader or a member that was taken for it. These are the errors that Raft
@@ -115,7 +117,7 @@ pub enum Refusal {
 
 /// An entry may have only three bytes on the wire, but takes far more memory. So the number of entries is limited while they are
 /// read.
-fn so_many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Entry>, D::Error> {
+pub(super) fn so_many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Entry>, D::Error> {
     struct Entries;
 
     impl<'de> Visitor<'de> for Entries {

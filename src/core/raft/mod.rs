@@ -18,6 +18,7 @@
 //! | `proposals` | detects proposals that arrive twice |
 //! | `storage` | members with storage that went back in time |
 //! | `room` | members with a full disk |
+//! | `relay` | learners that are fed by other members than the leader |
 //! | `outbox`, `ready`, `message`, `options` | the results, and their types |
 //!
 //! These rules hold even if messages are lost, duplicated, delayed or reordered, and members crash:
@@ -46,6 +47,7 @@ mod queue;
 mod quorum;
 mod reads;
 mod ready;
+mod relay;
 mod replication;
 mod room;
 mod storage;
@@ -57,4 +59,5 @@ pub use node::{Node, PeerStatus, Role, Status};
 pub use options::{Options, Restored};
 pub use progress::Stage;
 pub use ready::{Notice, Persist, ReadReady, Ready, Refused, Ticket};
+pub use relay::{Position, Relay, RelayRequest};
 pub use storage::Memory;

@@ -15,6 +15,7 @@ use super::{
     log::Log,
     membership::Members,
     outbox::Outbox,
+    relay::Relaying,
     room::Full,
     storage::{self, Found, Storage},
     writes::Writes,
@@ -56,6 +57,7 @@ pub struct Node {
     pub(super) closed: Option<Refusal>,
     /// This board's disk is nearly full: see `room`.
     pub(super) full: Option<Full>,
+    pub(super) relaying: Relaying,
     pub(super) writes: Writes,
     pub(super) out: Outbox,
 }
@@ -134,6 +136,7 @@ impl Node {
             catching_up: catching_up || is_blank,
             closed: None,
             full: None,
+            relaying: Relaying::default(),
             patience_ticks: 0,
             elapsed_ticks: 0,
             met: Some(BTreeSet::new()),
@@ -175,6 +178,7 @@ impl Node {
         self.elapsed_ticks = self.elapsed_ticks.saturating_add(1);
         self.tick_storage();
         self.tick_room();
+        self.tick_relay();
         match self.state {
             State::Leader(_) => self.tick_leader(),
             State::Follower | State::Candidate(_) => self.tick_unled(),
@@ -226,6 +230,7 @@ impl Node {
             Message::ReadIndexAt { id, index } => self.on_read_index_at(id, index),
             Message::Refuse { id, reason, is_certain } => self.on_refuse(id, reason, is_certain),
             Message::TimeoutNow => self.on_timeout_now(),
+            Message::Relay(message) => self.on_relay(from, message),
         }
     }
 
@@ -364,7 +369,7 @@ impl Node {
     pub(super) fn trim_log(&mut self) {
         let pinned = match &self.state {
             State::Leader(leader) => leader.peers.values().filter_map(|peer| peer.pinned).min(),
-            State::Follower | State::Candidate(_) => None,
+            State::Follower | State::Candidate(_) => self.oldest_relayed(),
         };
         self.log.trim(self.options.tail_bytes_max, pinned);
     }
@@ -498,11 +503,13 @@ impl Node {
         leader.peers.get(&peer).is_some_and(|progress| progress.is_old)
     }
 
-    /// Leader: this peer has answered within two election timeouts. (A connection can outlive the peer's process.)
+    /// Leader: this peer has answered within two election timeouts, or its source has not reported it as silent. (A connection can
+    /// outlive the peer's process.)
     pub fn hears(&self, peer: NodeId) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         let silent_ticks = leader.peers.get(&peer).and_then(|progress| progress.silent_ticks);
         silent_ticks.is_some_and(|ticks| ticks <= self.options.election_ticks.saturating_mul(2))
+            || leader.tree.is_fed(peer)
     }
 
     pub fn status(&self) -> Status {

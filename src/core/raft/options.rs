@@ -23,6 +23,12 @@ pub struct Options {
     pub apply_bytes_max: u64,
     /// The most reads that wait for a round of heartbeats. Beyond it they are refused with `TooManyRequests`.
     pub reads_max: usize,
+    /// The most learners that one member feeds in the leader's place.
+    pub relay_fanout: usize,
+    /// How often the leader asks such a learner how far it is.
+    pub relay_check_ticks: u32,
+    /// In a large cluster that commits this many entries tick after tick, learners get them once a tick.
+    pub relay_busy_entries: u64,
     pub bugs: Bugs,
 }
 

@@ -34,7 +34,8 @@ impl Node {
     }
 
     fn has_unwritten(&self) -> bool {
-        self.hard_state != self.writes.handed_out() || self.log.has_unwritten()
+        let may_wait = self.relaying.defers_writes && self.out.send_after_persist.is_empty();
+        self.hard_state != self.writes.handed_out() || self.log.has_unwritten() && !may_wait
     }
 
     fn can_give(&self) -> bool {
@@ -42,7 +43,7 @@ impl Node {
     }
 
     fn has_to_send(&self) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
+        let State::Leader(leader) = &self.state else { return self.has_to_feed() };
         let wants = |peer: &super::progress::Progress| {
             peer.is_too_old(&self.log)
                 || peer.wants_append(&self.log, self.options.window_bytes)
@@ -56,6 +57,7 @@ impl Node {
     pub fn ready(&mut self) -> Ready {
         self.start_round_if_wanted();
         self.replicate();
+        self.feed_subscribers();
         let persist = self.hand_out();
         let mut out = std::mem::take(&mut self.out);
         if persist.is_none() {

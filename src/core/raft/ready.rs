@@ -40,6 +40,8 @@ pub enum Notice {
     PeerIsOld { peer: NodeId, acknowledged: Index },
     /// The leader's log differs from what is committed here: the storage of a majority went back in time.
     Contradiction { leader: NodeId, commit: EntryId },
+    /// A source has another committed entry than this learner at that index. Nothing was taken from it.
+    SourceDiffers { source: NodeId, entry: EntryId },
 }
 
 /// A write to the log on disk, in the order of the fields.

@@ -19,7 +19,7 @@ use super::{
 impl Node {
     /// Handles a message that only the leader of the current term sends. There cannot be two in one term, so a second one is
     /// ignored.
-    fn accept_leader(&mut self, from: NodeId) -> bool {
+    pub(super) fn accept_leader(&mut self, from: NodeId) -> bool {
         match (&self.state, self.leader) {
             (State::Leader(_), _) => return false,
             (State::Follower, Some(leader)) if leader != from => return false,
@@ -28,6 +28,7 @@ impl Node {
                 self.become_follower(self.hard_state.term, Some(from));
             }
         }
+        self.pass_on_heartbeat();
         true
     }
 
@@ -81,7 +82,7 @@ impl Node {
     }
 
     /// The part of an Append that is not committed here yet.
-    fn behind_commit(&self, prev: EntryId, mut entries: Vec<Entry>) -> (EntryId, Vec<Entry>) {
+    pub(super) fn behind_commit(&self, prev: EntryId, mut entries: Vec<Entry>) -> (EntryId, Vec<Entry>) {
         let commit = self.log.commit();
         if prev.index >= commit {
             return (prev, entries);
@@ -94,7 +95,7 @@ impl Node {
 
     /// Appends entries that follow `prev`, which matches, as far as there is room. Returns the last index at which the log now
     /// equals the leader's.
-    fn take(&mut self, prev: EntryId, entries: Vec<Entry>, commit: Index) -> Index {
+    pub(super) fn take(&mut self, prev: EntryId, entries: Vec<Entry>, commit: Index) -> Index {
         let mut matched = prev.index;
         for entry in entries {
             let id = entry.id;
@@ -152,7 +153,7 @@ impl Node {
 
 /// Tells whether a leader of `term` could have sent this: indexes without gaps, and terms that neither decrease nor exceed the
 /// leader's.
-fn is_sound(prev: EntryId, entries: &[Entry], term: Term) -> bool {
+pub(super) fn is_sound(prev: EntryId, entries: &[Entry], term: Term) -> bool {
     let mut last = prev;
     prev.index <= INDEX_MAX
         && prev.term <= term

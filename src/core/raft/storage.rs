@@ -105,6 +105,9 @@ pub struct Memory {
     pub is_of_two: bool,
     /// The sender's own storage went back in time, so it does not vote.
     pub is_old: bool,
+    /// The sender's build knows `relay`. Only greetings carry it.
+    #[serde(skip)]
+    pub relays: bool,
 }
 
 impl Memory {
@@ -115,6 +118,7 @@ impl Memory {
         last: EntryId::new(0, 0),
         is_of_two: false,
         is_old: false,
+        relays: false,
     };
 
     /// Updates the memory with a message from the other member.
@@ -199,7 +203,7 @@ pub(super) fn awaited(membership: &Membership, own: NodeId) -> impl Iterator<Ite
     membership.members().filter(move |id| *id != own && (is_alone || membership.voters.contains(id)))
 }
 
-fn set(members: &mut BTreeSet<NodeId>, id: NodeId, belongs: bool) {
+pub(super) fn set(members: &mut BTreeSet<NodeId>, id: NodeId, belongs: bool) {
     if belongs {
         members.insert(id);
     } else {
@@ -232,6 +236,7 @@ impl Storage {
 impl Node {
     /// `by` has greeted, and this is what it remembers of this member.
     pub fn greeted(&mut self, by: NodeId, memory: Memory) {
+        self.relay_greeted(by, memory.relays);
         let memory = if self.options.bugs.has(Bug::OldVotes) { Memory::NONE } else { memory };
         if let State::Leader(leader) = &mut self.state
             && let Some(peer) = leader.peers.get_mut(&by)

@@ -105,6 +105,7 @@ impl Replica {
     /// Changes the timeouts. The length of a tick may have changed, too.
     pub fn retime(&mut self, options: &Options) {
         self.node.set_election_ticks(options.raft.election_ticks);
+        self.node.set_relay_check_ticks(options.raft.relay_check_ticks);
         self.waiting.set_timeout(options.request_timeout_ticks, self.now_tick);
         self.sender.retime(options);
         self.reads_again_ticks = options.raft.election_ticks.into();
@@ -173,6 +174,7 @@ impl Replica {
             Event::LogRoom(room) => self.set_room(room, self.store_room),
             Event::StoreRoom(room) => self.set_room(self.log_room, room),
             Event::DatabaseRoom(room) => self.node.set_room(room),
+            Event::Corrupt(is_corrupt) => self.node.set_corrupt(is_corrupt),
             Event::Applied { index, outcomes } => self.applied(index, outcomes, effects),
             Event::Transfer(done) => self.transferred(done, effects),
         }

@@ -63,6 +63,8 @@ pub enum Event {
     StoreRoom(bool),
     /// Whether the disk has more room than deletes and compactions may need. Without it, the others go on without this member.
     DatabaseRoom(bool),
+    /// Whether this member's data differs from the majority's. Then it feeds no learner.
+    Corrupt(bool),
     /// The store has applied everything up to `index`. `outcomes` are those of commands that were proposed here.
     Applied {
         index: Index,

@@ -18,6 +18,8 @@ pub enum Question {
     CaKey,
     /// To the member that has made this token: whose login is it? Since level 4.
     Login(String),
+    /// How far each member is. Only to a leader that has greeted with `Memory::relays`.
+    Positions,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +38,7 @@ pub enum Reply {
     CaKey(bool),
     /// The user, and the auth revision at which the password was checked. `None`: the token is unknown, or has expired.
     Login(Option<(String, u64)>),
+    Positions(Vec<crate::raft::Position>),
 }
 
 /// The number of a `Reply::Roles` that answers no question. Builds that do not know it ignore it, like all replies that they do

@@ -34,10 +34,12 @@ pub enum Bug {
     DemoteTheLiving,
     /// raft: a member with storage that went back in time continues as if nothing were lost.
     OldVotes,
+    /// raft: a source sends a learner entries that are not committed.
+    RelayUncommitted,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 15] = [
+    pub const ALL: [Bug; 16] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeSync,
         Bug::PersistedByIndexAlone,
@@ -53,6 +55,7 @@ impl Bug {
         Bug::CompactPastTransfer,
         Bug::DemoteTheLiving,
         Bug::OldVotes,
+        Bug::RelayUncommitted,
     ];
 }
 

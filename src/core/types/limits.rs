@@ -61,7 +61,7 @@ pub const REPLACE_AFTER_S_MIN: u32 = 5;
 /// The longest time before an unreachable voter is replaced: 30 days.
 pub const REPLACE_AFTER_S_MAX: u32 = 30 * 86_400;
 
-/// The most learners in a cluster: the leader sends everything to each of them.
+/// The most learners in a cluster: the leader keeps a connection to each, and feeds all of them after an election.
 pub const LEARNERS_MAX: u32 = 1000;
 
 /// The limit of learners if the cluster chooses its voters and no limit is set.

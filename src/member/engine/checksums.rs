@@ -1,4 +1,4 @@
-//! Checks that all members hold the same data: at each compaction they send each other two checksums and compare them.
+//! Checks that all members hold the same data: at each compaction the voters send two checksums to all, and each compares its own.
 //!
 //! ```text
 //!   compaction applied --> of all entries that were ever applied, up to it        at once, at no cost

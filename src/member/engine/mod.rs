@@ -17,5 +17,6 @@ pub(super) mod opened;
 pub(super) mod questions;
 pub(super) mod quota;
 pub(super) mod replica_options;
+pub(super) mod revision_times;
 pub(super) mod timeout_advice;
 pub(super) mod watches;

@@ -9,6 +9,15 @@ use crate::member::board::options::Options;
 /// After this time without a write, one is made that only records what is committed. Seldom, because it wears the card.
 const MARK_ALONE_AFTER: Duration = Duration::from_secs(60);
 
+/// A small board on Wi-Fi can send each entry this often. Two voters then reach 144 learners in two steps.
+const RELAY_FANOUT: usize = 8;
+
+/// Sent one by one to a hundred boards, that is 4000 messages a tick: more than Wi-Fi carries.
+const RELAY_BUSY_ENTRIES: u64 = 20;
+
+/// This also keeps the connection between leader and learner open, which ends after 30 s without a message.
+const RELAY_CHECK_EVERY: Duration = Duration::from_secs(15);
+
 pub(in crate::member) fn replica_options(options: &Options, id: NodeId) -> replica::Options {
     let election_ticks = options.ticks(options.election);
     replica::Options {
@@ -22,6 +31,9 @@ pub(in crate::member) fn replica_options(options: &Options, id: NodeId) -> repli
             tail_bytes_max: options.tail_bytes_max,
             apply_bytes_max: options.unapplied_bytes_max,
             reads_max: options.requests_max,
+            relay_fanout: RELAY_FANOUT,
+            relay_check_ticks: options.ticks(RELAY_CHECK_EVERY),
+            relay_busy_entries: RELAY_BUSY_ENTRIES,
             bugs: options.bugs,
         },
         mark_alone_ticks: options.ticks(MARK_ALONE_AFTER).into(),

@@ -188,6 +188,11 @@ fn is_of_data(command: &Command) -> bool {
 }
 
 impl Member {
+    /// How long ago a revision was made. `None`: this member did not see it happen.
+    pub fn age_of(&self, revision: Revision) -> Option<std::time::Duration> {
+        self.engine.look(|core| core.time_of(revision)).map(|at| at.elapsed())
+    }
+
     pub(in crate::member) fn new(engine: Rc<Engine>) -> Member {
         Member { engine, allowed_at: Cell::new(None) }
     }

@@ -121,6 +121,13 @@ impl Member {
             Question::Roles => {
                 Ok(self.engine.look(|core| core.whys()).map_or(Reply::NotLeading, Reply::Roles))
             }
+            Question::Positions => Ok(self.engine.look(|core| {
+                if core.is_leader() {
+                    Reply::Positions(core.replica.node().positions())
+                } else {
+                    Reply::NotLeading
+                }
+            })),
             // A learner without the key asks the leader for it by itself.
             Question::CaKey => Ok(Reply::CaKey(self.engine.has_ca_key())),
             Question::Login(token) => Ok(self.reply_of_login(&token)),

@@ -12,6 +12,7 @@ pub(super) mod members;
 pub(super) mod names;
 pub(super) mod own_keys;
 pub(super) mod own_lease;
+mod positions;
 pub(super) mod range;
 pub(super) mod reach;
 pub(super) mod settings;

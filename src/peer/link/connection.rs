@@ -30,6 +30,10 @@ pub(in crate::peer) struct Connection {
     pub(in crate::peer) start: Start,
     /// The longest payload that the other side accepts.
     pub(in crate::peer) frame_bytes_max: u32,
+    /// `Memory::relays` of the other side.
+    pub(super) relays: bool,
+    /// The other side has sent a ping since the last beat.
+    pub(in crate::peer) was_pinged: Cell<bool>,
     /// Raised when there is something to write.
     pub(in crate::peer) work: Signal,
     pub(super) ending: Signal,
@@ -59,6 +63,8 @@ impl Connection {
             shown,
             start: theirs.start,
             frame_bytes_max: theirs.frame_bytes_max,
+            relays: theirs.memory.relays,
+            was_pinged: Cell::new(false),
             work: Signal::new(),
             ending: Signal::new(),
             bye: Cell::new(None),
@@ -98,6 +104,7 @@ impl Connection {
     }
 
     pub(in crate::peer) fn answer(&self, number: u64) {
+        self.was_pinged.set(true);
         self.pong.set(Some(number));
         self.work.raise();
     }

@@ -96,6 +96,12 @@ pub(in crate::peer) fn explain(url: &Url, error: &io::Error) -> String {
 
 /// Keeps the lane connected as long as that is needed.
 pub(in crate::peer) async fn keep(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
+    // Most pairs of boards never connect, so the memory for that is taken only when they do.
+    until_wanted(&peer, peer.lane(purpose)).await;
+    Box::pin(keep_connecting(shared, peer, purpose)).await;
+}
+
+async fn keep_connecting(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     let lane = peer.lane(purpose);
     let mut backoff = Backoff::new(shared.limits.redial_max);
     let mut said = String::new();

@@ -185,7 +185,7 @@ impl Peer {
         };
         let is_append = match &envelope.message {
             Message::Append { .. } => true,
-            Message::Propose { .. } | Message::ChangeMembers { .. } => false,
+            Message::Propose { .. } | Message::ChangeMembers { .. } | Message::Relay(_) => false,
             _ => return Purpose::Urgent,
         };
         let is_large = wire_bytes(message) > URGENT_BYTES_MAX;

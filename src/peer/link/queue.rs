@@ -22,7 +22,7 @@
 use std::collections::VecDeque;
 
 use crate::{
-    raft::{Envelope, Message},
+    raft::{Envelope, Message, Relay},
     replica::{PeerMessage, TransferMessage},
 };
 
@@ -145,7 +145,9 @@ impl Queue {
 fn is_control(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Raft(envelope) => match &envelope.message {
-            Message::Append { entries, .. } => entries.is_empty(),
+            Message::Append { entries, .. } | Message::Relay(Relay::Entries { entries, .. }) => {
+                entries.is_empty()
+            }
             Message::Propose { .. } | Message::ChangeMembers { .. } => false,
             _ => true,
         },

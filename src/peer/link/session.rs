@@ -17,7 +17,10 @@ use futures_lite::{
     io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split},
 };
 
-use crate::{raft::Memory, replica::PeerMessage};
+use crate::{
+    raft::{Envelope, Memory, Message},
+    replica::PeerMessage,
+};
 
 use crate::peer::{
     protocol::{
@@ -216,6 +219,12 @@ impl Session<'_> {
         let mut messages = 0;
         while out.len() < WRITE_BYTES {
             let Some(message) = queue.pop() else { break };
+            // It was queued before the peer came back with an older build, which could not read it.
+            if !self.connection.relays
+                && matches!(message, PeerMessage::Raft(Envelope { message: Message::Relay(_), .. }))
+            {
+                continue;
+            }
             messages += u64::from(self.put(&Frame::Message(message), out));
         }
         if messages > 0 && queue.is_empty() && self.lane.purpose == Purpose::Bulk {
@@ -313,6 +322,7 @@ impl Session<'_> {
     /// Counts as much as a message does, so that a peer that repeats itself cannot fill the memory.
     fn reminded(&self, memory: Memory, bytes: u64) {
         if self.connection.bye().is_none() {
+            let memory = Memory { relays: self.connection.relays, ..memory };
             self.shared.inbox.push(PeerEvent::Greeted { by: self.peer.id, memory }, bytes);
         }
     }

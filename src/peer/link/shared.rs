@@ -138,6 +138,7 @@ impl Shared {
             last: self.last.get(),
             is_of_two: self.two_voters.get().is_some_and(|voters| voters.contains(&id)),
             is_old: self.is_old.get(),
+            relays: true,
             ..self.peer(id).map_or(Memory::NONE, |peer| peer.memory.get())
         }
     }

@@ -7,6 +7,7 @@ pub mod seeds;
 
 mod board;
 mod random;
+mod relay;
 mod script;
 mod totality;
 mod words;

@@ -517,6 +517,9 @@ fn draw_options(rng: &mut fastrand::Rng, bugs: Bugs) -> Options {
         tail_bytes_max: 2_000,
         apply_bytes_max: 1_000,
         reads_max: 8,
+        relay_fanout: 2,
+        relay_check_ticks: 40,
+        relay_busy_entries: 2,
         bugs,
     }
 }

@@ -226,6 +226,9 @@ impl Script {
             tail_bytes_max: args.number("tail", PLENTY)?,
             apply_bytes_max: args.number("apply", PLENTY)?,
             reads_max: args.number("reads", 100)? as usize,
+            relay_fanout: 2,
+            relay_check_ticks: 40,
+            relay_busy_entries: 2,
             bugs: args.named.remove("bug").map_or(Ok(Bugs::default()), |name| bug(&name))?,
         };
         let mut initial = Membership::of_voters(args.ids()?);
@@ -501,7 +504,7 @@ impl Script {
         };
         let (term, index) = (Term(args.number("term", 0)?), Index(args.number("index", 0)?));
         let last = args.named.remove("last").map_or(Ok(EntryId::default()), |last| entry_id(&last))?;
-        self.get(to)?.node.greeted(by, Memory { start, term, index, last, is_of_two: false, is_old: false });
+        self.get(to)?.node.greeted(by, Memory { start, term, index, last, ..Memory::NONE });
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Invalid messages: whatever arrives, a node neither panics nor uses unlimited memory.
 
 use arbtest::arbitrary::{Result, Unstructured};
-use solder::raft::{Envelope, Message, Options, Refusal};
+use solder::raft::{Envelope, Message, Options, Refusal, Relay};
 use solder::types::{
     Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term,
 };
@@ -59,6 +59,9 @@ fn options() -> Options {
         tail_bytes_max: 1_000,
         apply_bytes_max: HELD_BYTES_MAX / 2,
         reads_max: 4,
+        relay_fanout: 2,
+        relay_check_ticks: 40,
+        relay_busy_entries: 2,
         bugs: Bugs::default(),
     }
 }
@@ -123,7 +126,7 @@ fn message(u: &mut Unstructured, board: &Board) -> Result<Message> {
     let index = Index(near(u, last.index.0)?);
     let id = EntryId { term: Term(near(u, last.term.0)?), index };
     let (pre, yes) = (u.arbitrary()?, u.arbitrary()?);
-    Ok(match u.int_in_range(0..=14)? {
+    Ok(match u.int_in_range(0..=19)? {
         0 => Message::VoteRequest { pre, last: id, transfer: yes },
         1 => Message::VoteResponse { pre, granted: yes },
         2..=4 => append(u, board)?,
@@ -136,7 +139,27 @@ fn message(u: &mut Unstructured, board: &Board) -> Result<Message> {
         11 => Message::ReadIndex { id: proposal(u)? },
         12 => Message::ReadIndexAt { id: proposal(u)?, index },
         13 => Message::Refuse { id: proposal(u)?, reason: Refusal::NotLeader, is_certain: u.arbitrary()? },
-        _ => Message::TimeoutNow,
+        14 => Message::TimeoutNow,
+        _ => Message::Relay(relay(u, board, index)?),
+    })
+}
+
+fn relay(u: &mut Unstructured, board: &Board, index: Index) -> Result<Relay> {
+    let (number, other) = (near(u, 1)?, NodeId(u.int_in_range(0..=6)?));
+    let request = (number, near(u, 0)?);
+    Ok(match (u.int_in_range(0..=7)?, append(u, board)?) {
+        (0 | 1, _) => Relay::Assign { number, source: u.ratio(4, 5)?.then_some(other) },
+        (2, _) => Relay::Position { number, is_fed: u.arbitrary()?, commit: index },
+        (3, _) => Relay::Want { request, after: index },
+        (4 | 5, Message::Append { prev, entries, .. }) => Relay::Entries {
+            request,
+            leader: board.node.leader().unwrap_or(other),
+            silent_ticks: near(u, 0)? as u32,
+            prev,
+            entries,
+        },
+        (6, _) => Relay::End { number },
+        _ => Relay::Silent { number, learner: other },
     })
 }
 

@@ -27,6 +27,7 @@ pub(crate) fn kind(message: &Message) -> &'static str {
         Message::ReadIndexAt { .. } => "ReadIndexAt",
         Message::Refuse { .. } => "Refuse",
         Message::TimeoutNow => "TimeoutNow",
+        Message::Relay(_) => "Relay",
     }
 }
 
@@ -57,6 +58,7 @@ fn words(message: &Message) -> String {
             format!("{kind} {id} {reason:?}{doubt}")
         }
         Message::TimeoutNow => kind.to_string(),
+        Message::Relay(relay) => format!("{relay:?}"),
     }
 }
 

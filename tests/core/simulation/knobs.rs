@@ -15,6 +15,10 @@ pub const SECOND: Micros = 1_000_000;
 #[derive(Clone, Debug)]
 pub struct Knobs {
     pub voters: u64,
+    /// Learners from the beginning, beside those for autopilot. They get sources.
+    pub learners: u64,
+    /// The board with this id has a released build, which knows no sources.
+    pub released: Option<u64>,
     /// Uses the real LMDB on a RAM disk instead of the simulated database in memory.
     pub lmdb: bool,
     /// How long the faults go on.
@@ -148,6 +152,8 @@ impl Knobs {
         let voters = [1, 2, 3, 3, 3, 3, 3, 5, 5, 7][rng.usize(..10)];
         let mut knobs = Knobs {
             voters,
+            learners: 0,
+            released: None,
             lmdb: rng.u32(..10) == 0,
             stormy: rng.u64(15..40) * SECOND,
             slow_clock: [0, 10, 100, 300][rng.usize(..4)],
@@ -174,6 +180,24 @@ impl Knobs {
             knobs.faults.membership = None;
         }
         knobs.tiny_flushes = [None, None, Some(1), Some(2)][rng.usize(..4)];
+        knobs
+    }
+
+    /// The same with more learners than the voters can feed. Timeouts and windows let them keep up, or they would never get a source.
+    pub fn with_sources(rng: &mut fastrand::Rng) -> Knobs {
+        let mut knobs = Knobs::draw(rng);
+        (knobs.voters, knobs.lmdb) = (knobs.voters.min(3), false);
+        knobs.learners = rng.u64(3..=5) - knobs.autopilot.map_or(0, |autopilot| autopilot.learners);
+        knobs.released = (rng.u32(..4) == 0).then(|| rng.u64(1..=6));
+        knobs.stormy = rng.u64(10..20) * SECOND;
+        knobs.slow_clock = knobs.slow_clock.min(100);
+        knobs.disk.sync_max = knobs.disk.sync_max.min(200 * MILLI);
+        knobs.bounds.window_bytes = knobs.bounds.window_bytes.max(8_000);
+        // Sources end with each term, so leaders must last for a while.
+        knobs.network.lost /= 3;
+        knobs.network.straggling /= 3;
+        let Faults { partition, crash, leader_transfer, brownout, .. } = &mut knobs.faults;
+        [partition, crash, leader_transfer, brownout].into_iter().flatten().for_each(|mean| *mean *= 2);
         knobs
     }
 
@@ -301,6 +325,13 @@ impl Knobs {
                 knobs.bounds = Bounds::roomy();
                 knobs.faults = Faults::default();
             }
+            // A leader and one of its followers are cut off from the majority, with entries that the next leader replaces.
+            Bug::RelayUncommitted => {
+                (knobs.voters, knobs.learners, knobs.slow_clock) = (5, 4, 0);
+                (knobs.network, knobs.disk, knobs.bounds) = (Network::kind(), Disk::kind(), Bounds::roomy());
+                knobs.clients = Clients { count: 6, think_max: 20 * MILLI, value_bytes: 0, ..knobs.clients };
+                knobs.faults = Faults { partition: Some(4 * SECOND), ..Faults::default() };
+            }
             _ => {}
         }
         if bug != Bug::DemoteTheLiving {
@@ -324,6 +355,8 @@ impl Knobs {
         let clients = 4;
         Knobs {
             voters,
+            learners: 0,
+            released: None,
             lmdb: false,
             stormy: duration,
             slow_clock: 0,

@@ -167,8 +167,16 @@ impl World {
         boards[self.rng.usize(..boards.len())]
     }
 
-    /// A random board. In half of the cases it is the leader, if there is one, because faults of the leader matter most.
+    /// A random board. In half of the cases it is the leader, if there is one, because faults of the leader matter most. In a world
+    /// with many learners, it is a source instead.
     fn one(&mut self) -> NodeId {
+        if self.knobs.learners > 0 {
+            let any = self.any();
+            let source = self.boards[&any].running.as_ref().and_then(|running| running.node().source());
+            return source
+                .filter(|id| Some(*id) != self.newest_leader() && !self.boards[id].lost)
+                .unwrap_or(any);
+        }
         match self.newest_leader().filter(|_| self.rng.bool()) {
             Some(leader) => leader,
             None => self.any(),
@@ -331,16 +339,19 @@ impl World {
 
     fn go_back(&mut self) {
         let voters: Vec<NodeId> = self.committed_membership().voters.into_iter().collect();
+        // Learners too, where they are sources.
+        let learners = self.committed_membership().learners.into_iter().filter(|_| self.knobs.learners > 0);
+        let victims: Vec<NodeId> = voters.iter().copied().chain(learners).collect();
         let Some((victim, image)) = self.nemesis.image.take() else {
             // A leader counts its own disk without a message, so its loss is the hardest to notice.
             let leader = self.newest_leader().filter(|id| voters.contains(id) && self.rng.bool());
-            let victim = leader.unwrap_or_else(|| voters[self.rng.usize(..voters.len())]);
+            let victim = leader.unwrap_or_else(|| victims[self.rng.usize(..victims.len())]);
             let image = self.boards[&victim].running.is_some().then(|| self.copy_storage(victim)).flatten();
             trace::tell(self.now, || format!("the storage of {victim} is copied: {}", image.is_some()));
             self.nemesis.image = image.map(|image| (victim, image));
             return;
         };
-        if !voters.contains(&victim) || !self.are_all_up(&voters) {
+        if !victims.contains(&victim) || voters.len() < 3 || !self.are_all_up(&victims) {
             self.nemesis.image = Some((victim, image));
             return;
         }

@@ -55,7 +55,8 @@ fn sightings(node: &Node, pilot: &Pilot, now: Micros, seldom: Micros) -> Vec<Sig
     let sighting = |id| {
         let is_me = id == node.id();
         let within = if members.voters.contains(&id) { HEARD_WITHIN } else { HEARD_WITHIN + seldom };
-        let is_reached = is_me || pilot.reaches(id, now, within) && !node.is_known_old(id);
+        let has_source = node.hears(id) && node.progress_of(id).is_none();
+        let is_reached = is_me || has_source || pilot.reaches(id, now, within) && !node.is_known_old(id);
         Sighting {
             id,
             is_voter: members.voters.contains(&id),

@@ -84,6 +84,10 @@ pub struct Report {
     /// How often a board with a full card had to write entries although a majority had room.
     pub fed_full: u64,
     pub cards_full: u64,
+    /// Entries that sources have sent, those of them that a learner sent, and requests to return to the leader.
+    pub relayed: u64,
+    pub relayed_by_learners: u64,
+    pub returns: u64,
 }
 
 impl Report {
@@ -121,7 +125,13 @@ impl Report {
             silence,
             fed_full,
             cards_full,
+            relayed,
+            relayed_by_learners,
+            returns,
         } = other;
+        self.relayed += relayed;
+        self.relayed_by_learners += relayed_by_learners;
+        self.returns += returns;
         self.simulated += simulated;
         self.steps += steps;
         self.calls += calls;
@@ -289,7 +299,7 @@ impl World {
     fn found(&mut self) -> Verdict {
         let voters = self.knobs.voters;
         self.genesis = Membership::of_voters((1..=voters).map(NodeId));
-        let learners = self.knobs.autopilot.map_or(0, |autopilot| autopilot.learners);
+        let learners = self.knobs.learners + self.knobs.autopilot.map_or(0, |autopilot| autopilot.learners);
         self.genesis.learners.extend((voters + 1..=voters + learners).map(NodeId));
         for id in self.genesis.members().collect::<Vec<NodeId>>() {
             self.add_board(id, self.genesis.clone());

@@ -11,8 +11,8 @@ use crate::{
     autopilot::{self, Advice, Autopilot, Contact, STEADY, Sighting, Step, awaited},
     replica::{Answer, Event},
     types::{
-        AutopilotChange, Bytes, Command, MemberRow, MembershipChange, NodeId, Payload, RoleChange, Term,
-        notes::WAITING_FOR,
+        AutopilotChange, Bytes, Command, Error, MemberRow, MembershipChange, NodeId, Payload, RoleChange,
+        Term, notes::WAITING_FOR,
     },
 };
 
@@ -264,8 +264,9 @@ impl Core {
 
     /// A change that was refused is considered again at the next look, a second later.
     pub(super) fn answer_step(&mut self, step: Step, why: &str, answer: &Answer) {
-        if matches!(answer, Answer::Applied(_)) {
-            // The next change may be due at once, so that an even number of voters does not last.
+        if matches!(answer, Answer::Applied(_) | Answer::Refused(Error::MembershipBusy)) {
+            // The next change may be due at once, so that an even number of voters does not last. A learner that had a source is
+            // ready after a round trip.
             self.autopilot.looked_at = None;
         }
         let id = step.change().node();

@@ -34,10 +34,11 @@ impl Core {
         }
     }
 
-    /// Sends this member's checksum to the others, and compares it with theirs.
+    /// Compares this member's checksum with the voters'. Only theirs count, so only they send one.
     pub(in crate::member) fn digested(&mut self, of: DigestOf, hash: u32) {
         let from = self.me();
-        let others = self.replica.node().membership().members().filter(|id| *id != from);
+        let votes = self.is_voter(from);
+        let others = self.replica.node().membership().members().filter(|id| votes && *id != from);
         self.outbox.to_peers.extend(others.map(|to| PeerMessage::Digest { from, to, of, hash }));
         self.hear_digest(of, from, hash);
     }

@@ -65,6 +65,7 @@ use super::{
     member_table::MemberTable,
     metrics::Figures,
     quota::Quota,
+    revision_times::RevisionTimes,
     timeout_advice::Advice,
     watches::Watches,
 };
@@ -94,6 +95,7 @@ pub(in crate::member) struct Core {
     spared: BTreeSet<NodeId>,
     pub(in crate::member) positions: Positions,
     compactor: Option<Compactor>,
+    revision_times: RevisionTimes,
     requests: Requests,
     store_room: bool,
     log_lacks_since: Option<Instant>,
@@ -272,6 +274,7 @@ impl Core {
                 durable_told: Index(0),
             },
             compactor: options.auto_compaction.and_then(Compactor::new),
+            revision_times: RevisionTimes::default(),
             requests: Requests::default(),
             store_room: true,
             log_lacks_since: None,
@@ -384,6 +387,7 @@ impl Core {
 
     fn tick(&mut self) {
         let now = Instant::now();
+        self.feed(Event::Corrupt(self.is_corrupt));
         self.feed(Event::Tick);
         while let Some(Ask::Propose(.., by) | Ask::ChangeMembers(.., by)) = self.requests.held_back.front()
             && now.saturating_duration_since(by.asked_at) >= self.options.request_timeout
@@ -404,6 +408,7 @@ impl Core {
         self.tend_alarms();
         self.tell_of_spared();
         self.compact_by_itself(now);
+        self.date_revisions(now);
         self.run_autopilot(now);
         self.keep_cluster(now);
         self.end_connection_test(now);

@@ -58,6 +58,16 @@ impl Core {
                     );
                 }
             }
+            Notice::SourceDiffers { source, entry } => {
+                let source = self.name_of(source);
+                if let Some(left_out) = self.notices.contradictions.may(now) {
+                    log::error!(
+                        "{source} has committed entry {entry}, and this board has committed another one at that index: the storage of a \
+                         majority went back in time. This board takes nothing from it, and asks the leader. Compare the boards by \
+                         `solder endpoint hashkv --cluster`{left_out}"
+                    );
+                }
+            }
             Notice::Contradiction { leader, commit } => {
                 let leader = self.name_of(leader);
                 if let Some(left_out) = self.notices.contradictions.may(now) {

@@ -4,12 +4,15 @@ use std::time::Instant;
 
 use crate::{
     replica::{Answer, Event},
-    types::{Command, Outcome},
+    types::{Command, Outcome, Revision},
 };
 
 use super::{Core, Waiter, what_is};
 use crate::member::{
-    engine::event_loop::{Ask, Proposer},
+    engine::{
+        event_loop::{Ask, Proposer},
+        revision_times::Freshness,
+    },
     threads::{
         reply::{ResultSlot, Slot},
         store_thread::StoreJob,
@@ -60,6 +63,25 @@ impl Core {
             log::debug!("automatic compaction at revision {revision}");
             self.propose_own(&Command::Compact { revision });
         }
+    }
+
+    pub(super) fn date_revisions(&mut self, now: Instant) {
+        let is_behind = self.leader().is_none()
+            || self.replica.node().is_catching_up()
+            || !self.store_room
+            || self.positions.applied.next() < self.positions.replay_until;
+        let freshness = match () {
+            () if is_behind => Freshness::Behind,
+            () if self.is_leader() => Freshness::Leads,
+            () => Freshness::Follows,
+        };
+        self.revision_times.tick(now, self.figures.revision, freshness);
+    }
+
+    pub(in crate::member) fn time_of(&mut self, revision: Revision) -> Option<Instant> {
+        // It may be newer than the last tick.
+        self.date_revisions(Instant::now());
+        self.revision_times.of(revision)
     }
 
     /// Proposes a command for which no client waits.

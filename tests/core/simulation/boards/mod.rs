@@ -20,7 +20,7 @@ use std::{
 };
 
 use solder::{
-    raft::{Envelope, Memory, Message, Node, Notice, Role, Ticket},
+    raft::{Envelope, Memory, Message, Node, Notice, Relay, Role, Ticket},
     replica::{Append, Effect, Event, PeerMessage, Replica, TransferDone, TransferJob},
     store::{Backend, FlushJob, FlushReport, Store, StoreError},
     types::{Entry, EntryId, HardState, Membership, NodeId, Start, Starts},
@@ -273,6 +273,7 @@ impl World {
                 self.running(id).expect("it runs").work.push_back(Work::Transfer(job));
             }
             Effect::Answer { request, answer } => self.answered(id, request, answer)?,
+            Effect::Tell(notice @ Notice::SourceDiffers { .. }) => return Err(format!("{id}: {notice:?}")),
             Effect::Tell(notice) => {
                 self.report.found_old += u64::from(matches!(notice, Notice::StorageIsOld { .. }));
                 if matches!(notice, Notice::StorageIsWhole { .. }) {
@@ -299,6 +300,19 @@ impl World {
             },
             Message::VoteResponse { pre: false, granted: true } => {
                 running.promises.votes(HardState { term: *term, vote: Some(*to) })
+            }
+            Message::Relay(_) if self.knobs.released == Some(to.0) => {
+                Err(format!("sends {message:?} to a released build"))
+            }
+            Message::Relay(Relay::Entries { entries, .. }) => {
+                let is_learner = running.node().membership().learners.contains(&id);
+                self.report.relayed += entries.len() as u64;
+                self.report.relayed_by_learners += u64::from(is_learner) * entries.len() as u64;
+                Ok(())
+            }
+            Message::Relay(Relay::Position { is_fed, .. }) => {
+                self.report.returns += u64::from(!is_fed);
+                Ok(())
             }
             _ => Ok(()),
         };

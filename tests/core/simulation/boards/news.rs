@@ -66,7 +66,8 @@ impl World {
     /// Tells the board `id` what the board `by` remembers of it; both run. This happens once after each start of `id`, and again
     /// when `by` has news about itself or about the voters.
     fn remind(&mut self, id: NodeId, by: NodeId) -> Verdict {
-        let start = self.boards[&id].start;
+        let (start, relays) =
+            (self.boards[&id].start, self.knobs.released.is_none_or(|old| old != by.0 && old != id.0));
         let other = self.running(by).expect("it runs");
         let node = other.replica.node();
         let is_of_two = node.two_voters().is_some_and(|voters| voters.contains(&id));
@@ -75,7 +76,7 @@ impl World {
         if (known.start, known.is_of_two, known.is_old) == (start, is_of_two, is_old) {
             return Ok(());
         }
-        let memory = Memory { last, is_of_two, is_old, ..*known };
+        let memory = Memory { last, is_of_two, is_old, relays, ..*known };
         (known.start, known.is_of_two, known.is_old) = (start, is_of_two, is_old);
         self.feed(id, Event::Greeted { by, memory })
     }

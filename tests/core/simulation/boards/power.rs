@@ -222,6 +222,10 @@ fn replica_options(id: NodeId, bounds: &Bounds, timing: Timing, bugs: Bugs) -> r
             tail_bytes_max: bounds.tail_bytes,
             apply_bytes_max: bounds.unapplied_bytes,
             reads_max: 64,
+            // Few, so that a few learners make chains.
+            relay_fanout: 1 + id.0 as usize % 2,
+            relay_check_ticks: 40,
+            relay_busy_entries: 2,
             bugs,
         },
         // Much more often than in reality, because the simulation covers only seconds, not hours.

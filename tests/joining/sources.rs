@@ -1,0 +1,103 @@
+//! Learners are fed by other members than the leader, also while those are killed and stopped.
+//!
+//! `LEARNERS=40 ROUNDS=150` takes ten minutes.
+
+use std::{
+    collections::BTreeMap,
+    env, thread,
+    time::{Duration, Instant},
+};
+
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::{
+    runner::{Scene, scenes},
+    scale::{Cluster, solder},
+    site::unsigned,
+    support::{
+        client::Trouble,
+        follower::Follower,
+        http::{Connection, Request},
+        net::loudly,
+    },
+};
+
+pub(crate) const SCENES: &[Scene] = scenes![watches_on_learners_outlive_their_sources];
+
+const PATIENCE: Duration = Duration::from_secs(180);
+
+fn knob(name: &str, usual: usize) -> usize {
+    env::var(name).map_or(usual, |text| text.parse().expect("a number"))
+}
+
+/// Waits until the leader feeds no learner. Gives the places of the sources, each with the number of its learners.
+fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
+    cluster.members[3].client().until(PATIENCE, |client| {
+        let answer = client.call("/v3/cluster/positions", &json!({}))?;
+        let place = |id| ids.iter().position(|known| *known == unsigned(id));
+        let positions = answer["positions"].as_array().into_iter().flatten();
+        let fed: BTreeMap<usize, usize> =
+            positions.filter_map(|one| place(&one["ID"]).zip(place(&one["source"]))).collect();
+        let mut sources = BTreeMap::new();
+        for learner in 3..ids.len() {
+            // Only the leader has no source.
+            let source = fed.get(&learner).filter(|source| fed.contains_key(source));
+            *sources.entry(*source.ok_or_else(|| Trouble::Unsent(format!("{fed:?}")))?).or_default() += 1;
+        }
+        Ok(sources)
+    })
+}
+
+fn watches_on_learners_outlive_their_sources() {
+    let mut cluster = Cluster::found(3, false).grow(knob("LEARNERS", 4));
+    let status = |place: usize| {
+        cluster.members[place]
+            .client()
+            .until(PATIENCE, |client| client.call("/v3/maintenance/status", &json!({})))
+    };
+    let ids: Vec<u64> =
+        (0..cluster.members.len()).map(|place| unsigned(&status(place)["header"]["member_id"])).collect();
+    sources(&cluster, &ids);
+    let learner = cluster.members[3].address();
+    let list = solder(&["member", "list", "--positions", "--endpoints", &learner.to_string()]);
+    assert_eq!(list.matches(", from m").count(), ids.len() - 1, "{list}");
+    let metrics =
+        Connection::open(learner).and_then(|mut connection| connection.call(&Request::get("/metrics")));
+    assert!(metrics.expect("it serves").text().contains("\nsolder_source{source="));
+    let mut watches: Vec<Follower> =
+        cluster.members.iter().map(|member| Follower::new(member.address(), b"k", 1)).collect();
+    let (mut chance, mut events, mut longest) = (fastrand::Rng::with_seed(1), 0, [Duration::ZERO; 2]);
+    for round in 0..knob("ROUNDS", 3) {
+        let sources = sources(&cluster, &ids);
+        assert!(sources.values().all(|count| *count <= 8), "{sources:?}");
+        let victim = chance.choice(sources.into_keys()).expect("a source");
+        let voter = &cluster.members[(victim + 1) % 3];
+        let (mut client, mut load, is_stopped) = (voter.client(), voter.client(), round % 3 == 2);
+        // A put that fails may count or not: the watches are compared with each other.
+        let load =
+            thread::spawn(move || (0..300).for_each(|step: u32| drop(load.put(b"k", &step.to_be_bytes()))));
+        thread::sleep(Duration::from_millis(chance.u64(..100)));
+        let begun = Instant::now();
+        // A stopped process closes no connection, like a board without power.
+        cluster.members[victim].signal(if is_stopped { Signal::STOP } else { Signal::KILL });
+        let revision = client.until(PATIENCE, |client| client.put(b"k", b"after"));
+        while watches.iter().enumerate().any(|(place, watch)| place != victim && watch.last() < revision) {
+            assert!(begun.elapsed() < PATIENCE, "round {round}: a learner is not fed again");
+            thread::sleep(Duration::from_millis(5));
+        }
+        longest[usize::from(is_stopped)] = longest[usize::from(is_stopped)].max(begun.elapsed());
+        cluster.members[victim].kill();
+        cluster.members[victim].start();
+        load.join().expect("no panic");
+        let last = client.until(PATIENCE, |client| client.put(b"k", b"last"));
+        let told: Vec<_> = watches.iter_mut().map(|watch| watch.reach(last)).collect();
+        assert!(told[0].is_sorted_by(|one, next| one.revision < next.revision), "round {round}");
+        assert!(told.iter().all(|changes| *changes == told[0]), "round {round}: the watches differ");
+        events += told[0].len();
+    }
+    let [killed, stopped] = longest;
+    loudly(&format!(
+        "{events} events on each member; all were fed again within {killed:.2?} after a kill, {stopped:.2?} after a stop"
+    ));
+}
