@@ -25,7 +25,7 @@ pub use self::{
     credential::{BROWSER, Credential, SECRET_BYTES, Secret, basic, is_basic, token},
     jwt::{Jwt, JwtKeys},
     remembered::Remembered,
-    rights::{Access, Need, Rights},
+    rights::{Access, MIRRORS, Need, Rights},
 };
 
 /// How users log in.

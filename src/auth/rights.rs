@@ -2,6 +2,9 @@
 
 use crate::types::{Bytes, KeyRange, RangeEnd};
 
+/// A mirror keeps its position at this key followed by its prefix. An access to the prefix has the same rights there.
+pub const MIRRORS: &str = "solder/mirror/";
+
 /// What a request needs. A request with several needs is allowed if all are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Need {
@@ -55,20 +58,23 @@ impl Rights {
         }
     }
 
-    /// All keys of the range begin with the prefix, those that do not exist yet, too.
     fn covers(&self, range: &KeyRange) -> bool {
-        if self.prefix.is_empty() {
-            return true;
-        }
-        let all = KeyRange::prefix(&self.prefix);
-        let ends_within = match (range.end(), all.end()) {
-            (RangeEnd::Single, _) | (_, RangeEnd::Open) => true,
-            (RangeEnd::Open, _) => false,
-            (RangeEnd::Before(end), RangeEnd::Before(last)) => end <= last,
-            (RangeEnd::Before(_), RangeEnd::Single) => false,
-        };
-        range.key.starts_with(&self.prefix) && ends_within
+        self.prefix.is_empty()
+            || is_below(range, &self.prefix)
+            || is_below(range, &[MIRRORS.as_bytes(), &self.prefix].concat())
     }
+}
+
+/// All keys of the range begin with the prefix, those that do not exist yet, too.
+fn is_below(range: &KeyRange, prefix: &[u8]) -> bool {
+    let all = KeyRange::prefix(prefix);
+    let ends_within = match (range.end(), all.end()) {
+        (RangeEnd::Single, _) | (_, RangeEnd::Open) => true,
+        (RangeEnd::Open, _) => false,
+        (RangeEnd::Before(end), RangeEnd::Before(last)) => end <= last,
+        (RangeEnd::Before(_), RangeEnd::Single) => false,
+    };
+    range.key.starts_with(prefix) && ends_within
 }
 
 #[cfg(test)]

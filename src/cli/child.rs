@@ -3,12 +3,13 @@
 use std::{
     future::pending,
     io,
+    os::unix::process::CommandExt as _,
     process::{Command, ExitStatus},
 };
 
 use async_signal::{Signal, Signals};
 use futures_lite::{StreamExt as _, future::or};
-use rustix::process::{Pid, kill_process};
+use rustix::process::{Pid, kill_process, set_parent_process_death_signal};
 
 use super::{Failure, go};
 
@@ -40,4 +41,17 @@ pub(super) fn end(id: Option<Pid>) {
     if let Some(id) = id {
         let _ = kill_process(id, rustix::process::Signal::TERM);
     }
+}
+
+/// The signals that end this process. From now on they no longer do that by themselves.
+pub(super) fn stop_signals() -> Result<Signals, Failure> {
+    Signals::new([Signal::Int, Signal::Term, Signal::Hup]).map_err(Failure::error)
+}
+
+/// The command is killed if this process is. It must be started by the main thread.
+#[allow(unsafe_code)]
+pub(super) fn dies_with_parent(command: &mut Command) {
+    let ask = || Ok(set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?);
+    // SAFETY: between fork and exec this makes one system call, and neither allocates nor locks.
+    unsafe { command.pre_exec(ask) };
 }

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use super::gpio;
 use super::{
     Failure, Globals, Session, access, cluster, del, elect, endpoint, get, invite, lease, lock, ls, member,
-    put, service, snapshot, status, txn, users, watch,
+    mirror, put, queue, render, service, snapshot, status, txn, users, watch,
 };
 
 #[derive(Subcommand)]
@@ -55,6 +55,25 @@ pub(super) enum Command {
     Lock(lock::Arguments),
     /// Take part in an election, and lead until this is stopped.
     Elect(elect::Arguments),
+    /// Queues of jobs, of which each is done by one taker.
+    #[command(subcommand)]
+    Queue(queue::Command),
+    /// Make a file from a template and keys, and reload its program whenever it changes
+    ///
+    ///   solder render site.conf.j2 /etc/nginx/conf.d/site.conf --check 'nginx -t' --reload 'systemctl reload nginx'
+    ///
+    /// If the check or the reload fails, the old file is put back, and the change is tried again with growing pauses.
+    /// `solder render @FILE` reads the arguments from a file.
+    #[command(verbatim_doc_comment)]
+    Render(render::Arguments),
+    /// Copy keys from another cluster, Solder or etcd, once or for as long as this runs
+    ///
+    ///   solder mirror http://etcd:2379 --once
+    ///   solder mirror https://cabin.example:2379 --prefix settings/
+    ///
+    /// It continues where it was after any break. `solder mirror @FILE` reads the arguments from a file.
+    #[command(verbatim_doc_comment)]
+    Mirror(mirror::Arguments),
     /// Delete the history of keys up to a revision.
     Compaction(cluster::Compaction),
     /// Return unused disk space to the system.
@@ -135,6 +154,9 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Lease(command) => lease::run(command, session).await,
         Command::Lock(arguments) => lock::run(arguments, session).await,
         Command::Elect(arguments) => elect::run(arguments, session).await,
+        Command::Queue(command) => queue::run(command, session).await,
+        Command::Render(arguments) => render::run(arguments, session).await,
+        Command::Mirror(arguments) => mirror::run(arguments, session).await,
         Command::Compaction(arguments) => cluster::compaction(arguments, session).await,
         Command::Defrag(arguments) => endpoint::defrag(arguments, session).await,
         Command::Endpoint(arguments) => endpoint::run(arguments, session).await,

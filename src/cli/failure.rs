@@ -23,7 +23,7 @@ pub(super) enum Status {
 pub(super) const NO_SERVER: &str = "is a server running there? `solder serve` starts one";
 
 /// One line for standard error, and the exit status. Without a line, the reason was printed already.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Failure {
     pub(super) status: Status,
     pub(super) line: Option<String>,

@@ -30,7 +30,7 @@ const MISSING_COMMANDS: [(&str, &str); 3] = [
     ("check", "`solder endpoint status` and `solder endpoint health` show the state of boards"),
     (
         "make-mirror",
-        "`solder snapshot save` copies a store; a board that joins with a URL of `solder invite --role replica` keeps a copy up to date",
+        "`solder mirror --to URL` keeps a copy of keys in another cluster, and continues after a break",
     ),
     ("downgrade", "there is nothing to prepare for it"),
 ];

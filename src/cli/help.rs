@@ -8,9 +8,10 @@ use super::{Failure, Output};
 use crate::config::Profile;
 
 /// The groups of commands. Commands in none of them come last.
-const GROUPS: [(&str, &[&str]); 8] = [
+const GROUPS: [(&str, &[&str]); 9] = [
     ("Run a board", &["status", "serve", "join", "restore", "check-config", "discovery", "demo"]),
     ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease", "lock", "elect"]),
+    ("Built on keys", &["service", "render", "queue", "mirror"]),
     ("Users", &["auth", "user", "role"]),
     ("Devices", &["gpio"]),
     ("The store", &["compaction", "defrag", "snapshot", "wal"]),

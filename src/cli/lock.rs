@@ -11,7 +11,7 @@ use std::{
 };
 
 use async_io::Timer;
-use async_signal::{Signal, Signals};
+use async_signal::Signals;
 use clap::Args;
 use futures_lite::{StreamExt as _, future::or};
 
@@ -71,7 +71,7 @@ pub(super) async fn with_turn<T>(
     (ttl, longest_wait): (Duration, Option<Duration>),
     usage: impl AsyncFnOnce(RangeResponse, Lost<'_>, &mut Signals) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let mut signals = Signals::new([Signal::Int, Signal::Term, Signal::Hup]).map_err(Failure::error)?;
+    let mut signals = child::stop_signals()?;
     let ttl_s = input::whole_seconds(ttl).max(1);
     let turn = or(begin(session, name, value, ttl_s, longest_wait), canceled(&mut signals)).await?;
     let is_lost = Cell::new(false);

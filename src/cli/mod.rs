@@ -12,6 +12,8 @@
 mod output;
 
 mod access;
+mod argument_file;
+mod backoff;
 mod check_config;
 mod child;
 mod client;
@@ -37,12 +39,15 @@ mod login;
 mod ls;
 mod member;
 mod member_id;
+mod mirror;
 mod pasted;
 mod peer_url;
 mod print;
 mod put;
 mod qr;
 mod question;
+mod queue;
+mod render;
 mod restore;
 #[cfg(feature = "gpio")]
 mod run_device;
@@ -52,7 +57,9 @@ mod service;
 mod session;
 mod snapshot;
 mod status;
+mod store;
 mod targets;
+mod trouble;
 mod txn;
 mod unit;
 mod users;
@@ -130,20 +137,7 @@ struct Etcdctl {
 }
 
 pub fn main() -> ExitCode {
-    let name = std::env::args_os().next().unwrap_or_default();
-    let as_etcdctl = Path::new(&name).file_name().is_some_and(|name| name == "etcdctl");
-    let command = values::read_as_settings(command(as_etcdctl));
-    let arguments = flags::plain_dashes(std::env::args_os(), &command);
-    let arguments = config::double_dashes(arguments).into_iter().skip(1);
-    let arguments = flags::plain_switches(arguments, &command);
-    let command = values::allow_dashes(command, &arguments);
-    let done = if as_etcdctl {
-        parse::<Etcdctl>(command, arguments, Status::Error)
-            .and_then(|parsed| client::run(parsed.command, parsed.globals, true))
-    } else {
-        parse::<Arguments>(command, arguments, Status::BadConnection).and_then(run)
-    };
-    match done {
+    match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if let Some(line) = failure.line {
@@ -151,6 +145,23 @@ pub fn main() -> ExitCode {
             }
             ExitCode::from(failure.status as u8)
         }
+    }
+}
+
+fn parse_and_run() -> Result<(), Failure> {
+    let name = std::env::args_os().next().unwrap_or_default();
+    let as_etcdctl = Path::new(&name).file_name().is_some_and(|name| name == "etcdctl");
+    let command = values::read_as_settings(command(as_etcdctl));
+    let arguments = argument_file::expand(std::env::args_os().collect())?;
+    let arguments = flags::plain_dashes(arguments.into_iter(), &command);
+    let arguments = config::double_dashes(arguments).into_iter().skip(1);
+    let arguments = flags::plain_switches(arguments, &command);
+    let command = values::allow_dashes(command, &arguments);
+    if as_etcdctl {
+        parse::<Etcdctl>(command, arguments, Status::Error)
+            .and_then(|parsed| client::run(parsed.command, parsed.globals, true))
+    } else {
+        parse::<Arguments>(command, arguments, Status::BadConnection).and_then(run)
     }
 }
 

@@ -137,7 +137,7 @@ impl Basic {
 /// Larger than the request limit of any server.
 const VALUE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-fn read_value(input: &mut dyn std::io::Read) -> Result<Bytes, Failure> {
+pub(super) fn read_value(input: &mut dyn std::io::Read) -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     let read = input.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value);
     read.map_err(|error| Failure::error(format_args!("cannot read the value from standard input: {error}")))?;

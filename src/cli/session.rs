@@ -4,7 +4,7 @@ use std::{
     ffi::OsString,
     net::{SocketAddr, TcpStream},
     os::unix::ffi::OsStrExt as _,
-    path::PathBuf,
+    path::{Path, PathBuf},
     str::FromStr,
     sync::Arc,
     time::Duration,
@@ -94,7 +94,7 @@ pub(super) struct Globals {
 /// One flag or variable: a list as settings have it, or the URL of an access. Errors about such a URL come later, because those of clap
 /// show what was given, and that is secret.
 #[derive(Clone)]
-struct Endpoints(Result<Vec<Endpoint>, String>);
+pub(super) struct Endpoints(pub(super) Result<Vec<Endpoint>, String>);
 
 impl FromStr for Endpoints {
     type Err = String;
@@ -131,11 +131,7 @@ impl Globals {
             return Ok(endpoints);
         }
         let security = match (self.trust()?, login) {
-            (Some(trust), _) => {
-                let own = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
-                let own = own.map(|(cert, key)| Ok::<_, String>((tls::certificates(cert)?, tls::key(key)?)));
-                own.transpose().and_then(|own| Security::new(&trust, own, None))
-            }
+            (Some(trust), _) => self.security(&trust, None),
             (None, Some(login)) => login.security(),
             (None, None) => return Ok(endpoints),
         };
@@ -152,7 +148,14 @@ impl Globals {
         Ok(user.transpose()?.map(|user| format!("Basic {}", BASE64_STANDARD.encode(user))))
     }
 
-    fn trust(&self) -> Result<Option<Trust>, Failure> {
+    /// `own`: a certificate and its key, in place of those of the flags.
+    pub(super) fn security(&self, trust: &Trust, own: Option<(&Path, &Path)>) -> Result<Security, String> {
+        let own = own.or(self.tls_cert.as_deref().zip(self.tls_key.as_deref()));
+        let own = own.map(|(cert, key)| Ok::<_, String>((tls::certificates(cert)?, tls::key(key)?)));
+        Security::new(trust, own.transpose()?, None)
+    }
+
+    pub(super) fn trust(&self) -> Result<Option<Trust>, Failure> {
         match &self.cacert {
             _ if self.insecure_skip_tls_verify => Ok(Some(Trust::Any)),
             Some(path) => {
@@ -168,6 +171,7 @@ pub(super) struct Session {
     login: Option<Login>,
     pub(super) client: Client,
     pub(super) style: Style,
+    pub(super) globals: Globals,
     /// The binary was called `etcdctl`: commands send, print and accept what etcdctl does, and nothing more.
     pub(super) as_etcdctl: bool,
 }
@@ -192,6 +196,7 @@ impl Session {
             client: Client::new(Options { authorization, ..globals.options(endpoints) }),
             style: Style { format, hex: globals.hex, value_only: false },
             as_etcdctl,
+            globals,
         })
     }
 

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::{Failure, Format, Output, Session, Status};
-use crate::client::ClientError;
+use crate::{client::ClientError, device::Wanted};
 
 /// What the server tells. A build that tells less leaves fields out.
 #[derive(Default, Deserialize)]
@@ -13,6 +13,15 @@ struct Overview {
     boards: Vec<Board>,
     devices: Option<Vec<Device>>,
     services: Option<Vec<Service>>,
+    troubles: Option<Vec<Trouble>>,
+}
+
+/// A file or a mirror that fails.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Trouble {
+    host: String,
+    why: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -46,6 +55,7 @@ struct Device {
 struct DeviceState {
     health: String,
     reason: String,
+    wanted: Option<Wanted>,
 }
 
 #[derive(Default, Deserialize)]
@@ -137,13 +147,17 @@ impl Overview {
     fn devices(&self) -> Things {
         let mut devices = Things::default();
         for Device { board, name, device } in self.devices.iter().flatten() {
-            let Some(DeviceState { health, reason }) = device else { continue };
+            let Some(DeviceState { health, reason, wanted }) = device else { continue };
+            // A program that has failed leaves the state known.
+            let is_stuck = !reason.is_empty() && wanted.as_ref().is_some_and(|wanted| wanted.why == *reason);
             devices.count += 1;
             match &**health {
                 // Their last reports count for a minute more.
                 _ if self.is_away(board) => devices.away += 1,
-                "failed" => devices.failed.push([format!("{board}/{name}"), reason.clone()]),
                 "away" => devices.away += 1,
+                _ if health == "failed" || is_stuck => {
+                    devices.failed.push([format!("{board}/{name}"), reason.clone()])
+                }
                 _ => {}
             }
         }
@@ -169,6 +183,7 @@ impl Overview {
             && !self.boards.iter().any(Board::is_bad)
             && self.devices().failed.is_empty()
             && self.services().failed.is_empty()
+            && self.troubles.as_ref().is_none_or(Vec::is_empty)
     }
 
     fn print(&self, page: &str) {
@@ -191,6 +206,9 @@ impl Overview {
         }
         self.devices().print("device", &mut output);
         self.services().print("service", &mut output);
+        for Trouble { host, why } in self.troubles.iter().flatten() {
+            output.line(format_args!("on {host}: {why}"));
+        }
         output.line(page);
     }
 }
@@ -271,7 +289,7 @@ mod tests {
         let device = |board: &str, health: &str| Device {
             board: board.into(),
             name: "lamp".into(),
-            device: Some(DeviceState { health: health.into(), reason: "no line".into() }),
+            device: Some(DeviceState { health: health.into(), reason: "no line".into(), wanted: None }),
         };
         let mut overview = of(&[("leader", "good"), ("voter", "away")]);
         overview.devices =

@@ -96,7 +96,7 @@ impl Client {
     }
 
     /// How often another endpoint has become the one to ask first.
-    pub(super) fn moves(&self) -> u64 {
+    pub(crate) fn moves(&self) -> u64 {
         self.state.borrow().moves
     }
 
@@ -294,7 +294,7 @@ async fn read_body(
     Ok(body)
 }
 
-pub(super) async fn within<T>(
+pub(crate) async fn within<T>(
     time: Duration,
     work: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {

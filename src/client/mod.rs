@@ -42,4 +42,8 @@ pub use self::{
     watch::Watch,
     wire::Security,
 };
-pub(crate) use self::{core::reason, turn::equal, why::at_once};
+pub(crate) use self::{
+    core::{reason, within},
+    turn::equal,
+    why::at_once,
+};

@@ -171,7 +171,8 @@ impl<'a> Turn<'a> {
         }
     }
 
-    async fn elsewhere(&self) -> Result<(), ClientError> {
+    /// Returns when the lease was renewed by another endpoint than before.
+    pub(crate) async fn elsewhere(&self) -> Result<(), ClientError> {
         self.moved.raised().await;
         Ok(())
     }

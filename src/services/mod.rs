@@ -32,6 +32,6 @@ pub use self::{
     handle::{Denied, Handle, Requests, Wish},
     instance::Instance,
     kept::FILE as KEPT_FILE,
-    names::{SERVICES, key, label, of_key, plain_name},
+    names::{SERVICES, TROUBLES, key, label, of_key, plain_name},
     settings::{Check, KEYS, Service, Settings, Wrong},
 };

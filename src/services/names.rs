@@ -5,6 +5,9 @@ use crate::{input, types::Bytes};
 /// All instances of services are below this.
 pub const SERVICES: &str = "services/";
 
+/// `solder/trouble/HOST/TASK` says why a long-running command such as `solder render` does not get its work done.
+pub const TROUBLES: &str = "solder/trouble/";
+
 /// The limit of DNS for a part of a name.
 const LABEL_BYTES_MAX: usize = 63;
 

@@ -22,12 +22,12 @@ use solder::{
 use super::{board::Board, support::server::Server};
 
 /// It can be reached by https, and has simulated lines.
-fn kitchen() -> Board {
+pub(crate) fn kitchen() -> Board {
     Board(Server::with(&["--listen-peer-urls=http://127.0.0.1:0", "--name=kitchen", "--gpio=simulated"]))
 }
 
 /// The URL of a new access. The server listens on loopback as well, whatever addresses this machine has.
-fn new_access(board: &Board, flags: &[&str]) -> String {
+pub(crate) fn new_access(board: &Board, flags: &[&str]) -> String {
     let output = board.ok(&[&["access", "new", "guest"], flags].concat());
     let url = output.lines().find(|line| line.contains("/access/")).expect("a URL");
     let (_, rest) = url.split_once("/access/").expect("an access");

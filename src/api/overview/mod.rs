@@ -29,9 +29,9 @@ use super::{
 use crate::{
     auth::Need,
     http::{Exchange, Head},
-    services::SERVICES,
+    services::{SERVICES, TROUBLES},
     signal::Job,
-    types::{Bytes, KeyRange, RangeRequest},
+    types::{Bytes, Error, KeyRange, RangeRequest},
 };
 
 /// What all requests share: the answers of the other boards, and the newest look at all of them.
@@ -121,8 +121,32 @@ async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Resu
         "boards": seen.boards.values().map(value).collect::<Vec<_>>(),
         "devices": devices(api, caller).await,
         "services": services(api, caller).await?,
+        "troubles": if may_see_troubles(api, caller).await { troubles(api).await? } else { Value::Null },
     });
     send(exchange, &overview).await
+}
+
+/// Their reasons may quote values of any key.
+pub(super) async fn may_see_troubles(api: &Api, caller: &Caller) -> bool {
+    api.authorize(caller, Needs::of(Need::Read(KeyRange::prefix(TROUBLES.as_bytes())))).await.is_ok()
+}
+
+/// What commands such as `solder render` have reported: as much as fits on a screen.
+pub(super) async fn troubles(api: &Api) -> Result<Value, Error> {
+    const SHOWN_MAX: i64 = 20;
+    const REASON_BYTES_MAX: usize = 2000;
+    let request = RangeRequest {
+        range: KeyRange::prefix(TROUBLES.as_bytes()),
+        limit: SHOWN_MAX,
+        ..RangeRequest::default()
+    };
+    let slice = api.member.range(request, true).await?.next().await?;
+    let troubles = slice.rows.iter().map(|row| {
+        let name = String::from_utf8_lossy(&row.key[TROUBLES.len()..]);
+        let (host, task) = name.split_once('/').unwrap_or((&name, ""));
+        json!({ "host": host, "task": task, "why": String::from_utf8_lossy(&row.value[..row.value.len().min(REASON_BYTES_MAX)]) })
+    });
+    Ok(troubles.collect())
 }
 
 /// Null: there are none for this client.

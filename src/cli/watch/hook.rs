@@ -1,6 +1,7 @@
 //! Runs the user's command for events.
 
 use std::{
+    collections::BTreeMap,
     ffi::{OsStr, OsString},
     io::{self, ErrorKind},
     os::unix::ffi::OsStrExt as _,
@@ -9,9 +10,14 @@ use std::{
 };
 
 use crate::{
-    cli::{Failure, Status, bytes, go},
+    cli::{
+        Failure, Status,
+        backoff::{Backoff, chance},
+        bytes, go,
+    },
     rpc::{Event, WatchResponse},
     signal::moment,
+    types::Bytes,
 };
 
 pub(super) struct Hook {
@@ -19,10 +25,11 @@ pub(super) struct Hook {
     command: Vec<OsString>,
     /// The longest random delay. The command then runs once for all events until then.
     splay: Option<Duration>,
-    /// If the command fails, the watch continues.
-    goes_on: bool,
-    /// The last event, and when the command runs for it.
-    pending: Option<(Instant, Variables)>,
+    on_failure: OnFailure,
+    /// The last event, while its random delay lasts.
+    pending: Option<Run>,
+    /// The keys for whose newest event the command has failed.
+    retries: BTreeMap<Bytes, Run>,
 }
 
 /// The environment variables of the command.
@@ -32,9 +39,34 @@ type Variables = [(&'static str, OsString); 8];
 pub(super) const EVENT: &str = "SOLDER_WATCH_EVENT";
 const VALUE: &str = "SOLDER_WATCH_VALUE";
 
+/// The memory for events that wait for another try.
+const RETRIES_BYTES_MAX: usize = 16 << 20;
+
+/// What happens when the command fails.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnFailure {
+    End,
+    GoOn,
+    Retry,
+}
+
+/// A run of the command for one event.
+struct Run {
+    at: Instant,
+    key: Bytes,
+    variables: Variables,
+    backoff: Backoff,
+}
+
+impl Run {
+    fn bytes(&self) -> usize {
+        size_of::<Run>() + self.variables.iter().map(|(_, value)| value.len()).sum::<usize>()
+    }
+}
+
 impl Hook {
-    pub(super) fn new(command: Vec<OsString>, splay: Option<Duration>, goes_on: bool) -> Hook {
-        Hook { command, splay, goes_on, pending: None }
+    pub(super) fn new(command: Vec<OsString>, splay: Option<Duration>, on_failure: OnFailure) -> Hook {
+        Hook { command, splay, on_failure, pending: None, retries: BTreeMap::new() }
     }
 
     /// Runs the command for each event, or schedules it.
@@ -44,27 +76,36 @@ impl Hook {
         }
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         for event in &response.events {
-            let variables = variables(revision, event);
+            let key = event.kv.as_ref().map(|kv| kv.key.clone()).unwrap_or_default();
+            self.retries.remove(&key);
+            let at = self.pending.take().map_or_else(|| Instant::now() + chance(self.splay), |run| run.at);
+            let run = Run { at, key, variables: variables(revision, event), backoff: Backoff::COMMAND };
             match self.splay {
-                None => self.execute(variables).await?,
-                Some(splay) => {
-                    let at = self.pending.take().map_or_else(|| Instant::now() + chance(splay), |(at, _)| at);
-                    self.pending = Some((at, variables));
+                None => self.execute(run).await?,
+                Some(_) => {
+                    // One run stands for all changes before it.
+                    self.retries.clear();
+                    self.pending = Some(run);
                 }
             }
         }
         Ok(())
     }
 
-    /// Returns when a scheduled command is due. Cancel-safe.
-    pub(super) async fn due(&self) {
-        moment(self.pending.as_ref().map(|(at, _)| *at)).await;
+    fn next(&self) -> Option<&Run> {
+        self.pending.as_ref().or_else(|| self.retries.values().min_by_key(|run| run.at))
     }
 
-    /// Runs the scheduled command, if there is one.
+    /// Returns when a scheduled command is due. Cancel-safe.
+    pub(super) async fn due(&self) {
+        moment(self.next().map(|run| run.at)).await;
+    }
+
+    /// Runs the next scheduled command, if there is one.
     pub(super) async fn run(&mut self) -> Result<(), Failure> {
-        match self.pending.take() {
-            Some((_, variables)) => self.execute(variables).await,
+        let key = self.next().map(|run| run.key.clone());
+        match self.pending.take().or_else(|| self.retries.remove(&key?)) {
+            Some(run) => self.execute(run).await,
             None => Ok(()),
         }
     }
@@ -77,19 +118,29 @@ impl Hook {
         self.run().await
     }
 
-    async fn execute(&self, variables: Variables) -> Result<(), Failure> {
+    async fn execute(&mut self, one: Run) -> Result<(), Failure> {
         let command = self.command.clone();
         // Runs on a thread, so that other watches continue.
-        let ended = smol::unblock(move || run(&command, &variables)).await;
-        let goes_on = self.goes_on && ended.is_ok();
-        let problem = match ended {
+        let (ended, one) = smol::unblock(move || (run(&command, &one.variables), one)).await;
+        let (problem, on_failure) = match ended {
             Ok(status) if status.success() => return Ok(()),
-            Ok(status) => go::exit(status),
-            Err(error) => go::reason(&error),
+            Ok(status) => (go::exit(status), self.on_failure),
+            Err(error) => (go::reason(&error), OnFailure::End),
         };
         let words: Vec<String> = self.command.iter().map(|word| go::quote(&bytes(word))).collect();
-        tell!("command [{}] error ({problem})", words.join(" "));
-        if goes_on { Ok(()) } else { Err(Failure::silent(Status::Error)) }
+        let next = if on_failure == OnFailure::Retry { self.retry(one) } else { String::new() };
+        tell!("command [{}] error ({problem}){next}", words.join(" "));
+        if on_failure == OnFailure::End { Err(Failure::silent(Status::Error)) } else { Ok(()) }
+    }
+
+    /// Returns the end of the message about the failure.
+    fn retry(&mut self, mut run: Run) -> String {
+        let (key, pause) = (go::quote(&run.key), run.backoff.pause());
+        if self.retries.values().map(Run::bytes).sum::<usize>() > RETRIES_BYTES_MAX {
+            return format!(": {key} is not tried again, because too many other keys wait for that");
+        }
+        self.retries.insert(run.key.clone(), Run { at: Instant::now() + pause, ..run });
+        format!(": {key} is tried again in {}", go::duration(pause))
     }
 }
 
@@ -121,10 +172,6 @@ fn run(words: &[OsString], variables: &Variables) -> io::Result<ExitStatus> {
         );
     }
     status
-}
-
-fn chance(splay: Duration) -> Duration {
-    splay.mul_f64(fastrand::f64())
 }
 
 /// etcdctl's variables have quotation marks and escapes; Solder's have the stored bytes.

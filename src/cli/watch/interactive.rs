@@ -74,7 +74,7 @@ impl<'a> Watches<'a, '_> {
                 })?;
                 let request = line.basic.request(defaults, rest.last().is_some_and(|last| last == "--"))?;
                 let watch = self.session.client.watch(request);
-                let hook = Hook::new(line.basic.command, None, false);
+                let hook = Hook::new(line.basic.command, None, super::OnFailure::End);
                 self.begin(Follower { watch, hook, events_max: usize::MAX });
             }
             Some("progress") => self.progress.retain(|watch| {

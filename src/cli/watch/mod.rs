@@ -9,7 +9,7 @@ use std::{ffi::OsString, time::Duration};
 use clap::Args;
 use futures_lite::FutureExt as _;
 
-use self::hook::Hook;
+use self::hook::{Hook, OnFailure};
 use super::{Answer, Failure, Output, Session, Status, bytes, go, values};
 use crate::{
     client::Watch,
@@ -51,7 +51,7 @@ pub(super) struct Arguments {
     #[arg(short, long)]
     interactive: bool,
     /// Start with the current keys: run the command for them, then for each change. Waits for a server that is not up, and
-    /// continues when the command fails.
+    /// implies --retry.
     #[arg(long, conflicts_with_all = ["interactive", "rev"])]
     now: bool,
     /// End after the first change.
@@ -61,6 +61,12 @@ pub(super) struct Arguments {
     /// the last of the changes in that time.
     #[arg(long, value_name = "TIME", value_parser = values::time, requires = "command")]
     splay: Option<Duration>,
+    /// Run a command that has failed again, with growing pauses, until it works or its key has a newer value.
+    #[arg(long, requires = "command", conflicts_with_all = ["interactive", "once"])]
+    retry: bool,
+    /// With --now: go on after a command that has failed, and do not run it again.
+    #[arg(long, requires = "now", conflicts_with = "retry")]
+    no_retry: bool,
 }
 
 pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
@@ -70,7 +76,12 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     }
     let separator = std::env::args_os().next_back().is_some_and(|last| last == "--");
     let request = arguments.basic.request(&defaults, separator)?;
-    let hook = Hook::new(arguments.basic.command, arguments.splay, arguments.now && !arguments.once);
+    let on_failure = match arguments {
+        Arguments { once: true, .. } | Arguments { now: false, retry: false, .. } => OnFailure::End,
+        Arguments { no_retry: true, .. } => OnFailure::GoOn,
+        _ => OnFailure::Retry,
+    };
+    let hook = Hook::new(arguments.basic.command, arguments.splay, on_failure);
     let events_max = if arguments.once { 1 } else { usize::MAX };
     let mut follower = Follower { watch: session.client.watch(request.clone()), hook, events_max };
     if arguments.now {
@@ -178,7 +189,7 @@ impl Follower<'_> {
                 self.hook.due().await;
                 Ok(None)
             };
-            let Some(mut response) = message.or(due).await? else {
+            let Some(mut response) = due.or(message).await? else {
                 self.hook.run().await?;
                 continue;
             };

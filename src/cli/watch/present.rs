@@ -9,13 +9,13 @@
 //! No change is missed or handled twice, because the revision at which each key was last handled is remembered. So a board that
 //! was away for longer than history is kept also learns which keys were deleted.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use async_io::Timer;
 
 use super::{Follower, canceled};
 use crate::{
-    cli::{Failure, Session},
+    cli::{Failure, Session, backoff::Backoff, store},
     client::ClientError,
     rpc::{
         Event, EventType, KeyValue, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
@@ -26,9 +26,6 @@ use crate::{
 
 /// This many of the largest values fit into a small board's memory.
 const PAGE: i64 = 8;
-
-const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The revision at which each key was last handled.
 type Known = BTreeMap<Bytes, i64>;
@@ -84,20 +81,19 @@ async fn tell_present(
     };
     // Keys that still exist move from `known` to `present`, page by page.
     let (mut range, mut first, mut present) = (all.clone(), None, Known::new());
-    let mut pause = PAUSE;
+    let mut backoff = None;
     loop {
         let page = match read(&range, session).await {
             Ok(page) => page,
             // The revision of a page was compacted meanwhile, or the next endpoint does not have it yet: everything is read
             // again.
-            Err(error) if error.is_transient() || is_out_of_range(&error) => {
+            Err(error) if store::may_pass(&error) => {
                 known.append(&mut present);
                 (range, first) = (all.clone(), None);
-                if pause == PAUSE {
+                if backoff.is_none() {
                     say_lost(&error);
                 }
-                Timer::after(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                Timer::after(backoff.get_or_insert(Backoff::CONNECTION).pause()).await;
                 continue;
             }
             Err(error) => return Err(error.into()),
@@ -138,10 +134,6 @@ async fn read(range: &RangeRequest, session: &Session) -> Result<RangeResponse, 
 fn event(header: &ResponseHeader, kind: EventType, kv: KeyValue) -> WatchResponse {
     let event = Event { kind, kv: Some(kv), prev_kv: None };
     WatchResponse { header: Some(header.clone()), events: vec![event], ..WatchResponse::default() }
-}
-
-fn is_out_of_range(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused { code: ClientError::OUT_OF_RANGE, .. })
 }
 
 /// Printed once each time the connection is lost.

@@ -1,0 +1,230 @@
+//! The two ways to find what the target lacks: comparing both sides, and following the history of the source.
+
+use std::time::Duration;
+
+use async_io::Timer;
+use futures_lite::future::{or, poll_once};
+
+use super::{
+    At as _, Halt, Route, is_copied,
+    position::{self, Position, Sample},
+    writer::Writer,
+};
+use crate::{
+    cli::{
+        go,
+        store::{self, Changes, Cursor},
+    },
+    client::{ClientError, within},
+    rpc::{Event, EventType, KeyValue, RangeRequest, WatchResponse},
+};
+
+/// A watch that brings nothing for this long has probably sent all history.
+const SETTLED: Duration = Duration::from_millis(300);
+
+/// A silent source may hang, and a silent target may have been restored, so both are asked this often.
+const PROBE_EVERY: Duration = Duration::from_secs(15);
+
+/// A transaction changes a key once. A mirror that is this many revisions behind leaves out values that are replaced at once, or it
+/// could never catch up with a key that many clients write.
+const FAR_BEHIND: i64 = 10_000;
+
+/// Makes the target equal to the source as it is now. Only what differs is written.
+pub(super) async fn compare(route: &Route, writer: &mut Writer<'_>) -> Result<(), Halt> {
+    let Route { source, target, range, .. } = route;
+    let revision = source.now(range).await?.revision;
+    let known = known_until(route, &writer.position, revision).await?;
+    writer.position.is_comparing = true;
+    let all = store::at(range.clone(), revision);
+    let mut wanted = Cursor::new(&source.client, RangeRequest { keys_only: known > 0, ..all.clone() });
+    let mut changed = Cursor::new(&source.client, RangeRequest { min_mod_revision: known + 1, ..all });
+    let mut present = Cursor::new(&target.client, store::at(range.clone(), 0));
+    let mut kept = (0, None);
+    loop {
+        let next = wanted.next().await.at(source)?;
+        while let Some(extra) =
+            present.next_if(|key| next.as_ref().is_none_or(|kv| *key < kv.key)).await.at(target)?
+        {
+            match () {
+                () if !is_copied(&extra.key) => {}
+                () if writer.position.is_foreign(&extra) => kept = (kept.0 + 1, Some(extra.key)),
+                () => writer.delete(extra.key).await?,
+            }
+        }
+        let Some(kv) = next else { break };
+        let whole = match () {
+            () if known == 0 => Some(kv.clone()),
+            () if kv.mod_revision > known => changed.next_if(|key| *key == kv.key).await.at(source)?,
+            () => None,
+        };
+        if !is_copied(&kv.key) {
+            continue;
+        }
+        // If its lease has ended, its copy is extra in the next round.
+        let Some(lease) = writer.lease_of(&kv).await? else { continue };
+        let copy = present.next_if(|key| *key == kv.key).await.at(target)?;
+        // A key of another client is written even if it is equal, and so becomes the mirror's.
+        let copy = copy.filter(|copy| writer.is_on_lease(copy, lease) && !writer.position.is_foreign(copy));
+        let whole = match whole {
+            None if kv.mod_revision <= known && copy.is_some() => continue,
+            None => store::get(&source.client, &kv.key, revision).await.at(source)?,
+            whole => whole,
+        };
+        match (whole, copy) {
+            (Some(whole), Some(copy)) if copy.value == whole.value => writer.position.saw(&whole),
+            (Some(whole), _) => writer.put(whole, lease).await?,
+            (None, _) => {}
+        }
+    }
+    if let (count, Some(key)) = kept {
+        tell!(
+            "Warning: {} keeps keys that other clients wrote there ({count}, such as {}): --overwrite deletes them",
+            target.name,
+            go::quote(&key)
+        );
+    }
+    let has_leases = writer.moves_leases();
+    let position = &mut writer.position;
+    (position.revision, position.events, position.is_comparing, position.has_leases) =
+        (revision, 0, false, has_leases);
+    writer.save().await
+}
+
+/// Values up to this revision need not be read again. That is certain while the newest value that was copied is still at the source:
+/// otherwise a backup with older ones may have been restored there.
+async fn known_until(Route { source, .. }: &Route, position: &Position, revision: i64) -> Result<i64, Halt> {
+    let Some(sample) = &position.sample else { return Ok(0) };
+    let found = store::get(&source.client, &sample.key(), revision).await.at(source)?;
+    Ok(if found.is_some_and(|kv| Sample::of(&kv) == *sample) { position.revision } else { 0 })
+}
+
+/// Copies changes, up to a revision if one is given. `works` is called with the position whenever all that has arrived is written.
+/// False: the history that is needed was compacted.
+pub(super) async fn follow(
+    route: &Route,
+    writer: &mut Writer<'_>,
+    until: Option<i64>,
+    works: impl Fn(i64),
+) -> Result<bool, Halt> {
+    let Route { source, range, .. } = route;
+    if !is_readable(route, writer.position.revision).await? {
+        return Ok(false);
+    }
+    let opening = Changes::after(&source.client, std::slice::from_ref(range), writer.position.revision);
+    let mut changes = within(PROBE_EVERY, opening).await.at(source)?;
+    let (mut repeats, mut wait) = (writer.position.events, SETTLED);
+    while until.is_none_or(|until| writer.position.revision < until) || writer.position.events > 0 {
+        let stored_at = writer.position.stored_at;
+        let mut message = poll_once(changes.next()).await;
+        if message.is_none() {
+            writer.flush().await?;
+            if writer.position.stored_at != stored_at {
+                works(writer.position.revision);
+            }
+            let silence = async {
+                Timer::after(wait).await;
+                None
+            };
+            message = or(async { Some(changes.next().await) }, silence).await;
+        }
+        match (message.transpose().at(source)?, until) {
+            (Some(Some(response)), _) => collect(response, &mut repeats, writer).await?,
+            (Some(None), _) => return writer.flush().await.map(|()| false),
+            // A watch does not say that the revisions up to the last one were about other keys.
+            (None, Some(until))
+                if writer.position.events == 0
+                    && is_unchanged(route, writer.position.revision, until).await? =>
+            {
+                break;
+            }
+            (None, Some(_)) if !is_readable(route, writer.position.revision).await? => return Ok(false),
+            (None, Some(_)) => writer.keep_leases().await?,
+            (None, None) => {
+                probe(route, writer).await?;
+                works(writer.position.revision);
+                wait = PROBE_EVERY;
+            }
+        }
+    }
+    writer.flush().await.map(|()| true)
+}
+
+/// Older versions of etcd lose the deletes of the very revision at which they compact, so the revision before a watch must still exist.
+async fn is_readable(Route { source, range, .. }: &Route, revision: i64) -> Result<bool, Halt> {
+    match store::get(&source.client, &range.key, revision).await {
+        Err(error) if store::has_code(&error, ClientError::OUT_OF_RANGE) => Ok(false),
+        read => read.at(source).map(|_| true),
+    }
+}
+
+async fn probe(Route { source, target, range, prefix }: &Route, writer: &Writer<'_>) -> Result<(), Halt> {
+    let moves = source.client.moves();
+    source.now(range).await?;
+    if source.client.moves() != moves {
+        return Err(Halt::Retry(format!("{}: the member that is watched does not answer", source.name)));
+    }
+    let stored = store::get(&target.client, &position::key(prefix), 0).await.at(target)?;
+    if stored.is_some_and(|kv| kv.mod_revision == writer.position.stored_at) {
+        Ok(())
+    } else {
+        Err(Halt::Overtaken)
+    }
+}
+
+/// A revision of the source stays within one transaction if it fits. `repeats`: the first events, which the target has already.
+async fn collect(response: WatchResponse, repeats: &mut usize, writer: &mut Writer<'_>) -> Result<(), Halt> {
+    let newest = store::revision_of(&response.header);
+    let events: Vec<(EventType, KeyValue)> =
+        response.events.into_iter().filter_map(|Event { kind, kv, .. }| Some((kind, kv?))).collect();
+    for events in events.chunk_by(|one, next| one.1.mod_revision == next.1.mod_revision) {
+        let revision = events[0].1.mod_revision;
+        if revision - 1 > writer.position.revision {
+            (writer.position.revision, writer.position.events, *repeats) = (revision - 1, 0, 0);
+        }
+        if newest - revision < FAR_BEHIND && events.iter().any(|(_, kv)| writer.is_collected(&kv.key)) {
+            writer.flush().await?;
+        }
+        writer
+            .make_room(events.len(), events.iter().map(|(_, kv)| kv.key.len() + kv.value.len()).sum())
+            .await?;
+        let known = events.len().min(*repeats);
+        *repeats -= known;
+        for (kind, kv) in &events[known..] {
+            if is_copied(&kv.key) {
+                match writer.lease_of(kv).await? {
+                    Some(lease) if *kind != EventType::Delete => writer.put(kv.clone(), lease).await?,
+                    _ => writer.delete(kv.key.clone()).await?,
+                }
+            }
+            writer.position.events += 1;
+        }
+    }
+    if let Some((_, last)) = events.last().filter(|_| !response.fragment) {
+        (writer.position.revision, writer.position.events, *repeats) = (last.mod_revision, 0, 0);
+    }
+    Ok(())
+}
+
+/// Has the source the same keys at two revisions? The later one may be 0, the newest. False also if that is no longer known.
+pub(super) async fn is_unchanged(
+    Route { source, range, .. }: &Route,
+    earlier: i64,
+    later: i64,
+) -> Result<bool, Halt> {
+    let count = |revision| RangeRequest { count_only: true, ..store::at(range.clone(), revision) };
+    let newer = RangeRequest {
+        keys_only: true,
+        limit: 1,
+        min_mod_revision: earlier + 1,
+        ..store::at(range.clone(), later)
+    };
+    let client = &source.client;
+    let compared = async {
+        Ok(client.range(&count(earlier)).await?.count == client.range(&count(later)).await?.count
+            && client.range(&newer).await?.kvs.is_empty())
+    };
+    match compared.await {
+        Err(error) if store::has_code(&error, ClientError::OUT_OF_RANGE) => Ok(false),
+        compared => compared.at(source),
+    }
+}

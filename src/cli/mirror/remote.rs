@@ -1,0 +1,85 @@
+//! The other cluster: its addresses, certificates and login.
+
+use std::{path::PathBuf, sync::Arc};
+
+use clap::Args;
+
+use super::{At as _, Halt, Side};
+use crate::{
+    cli::{Failure, Globals, session::Endpoints, users},
+    client::{Client, Endpoint, Options, Security},
+    rpc::AuthenticateRequest,
+    tls::{self, Trust},
+};
+
+#[derive(Args)]
+#[group(id = "remote")]
+pub(super) struct Arguments {
+    /// The other cluster, Solder or etcd: client addresses with commas between them, or the URL of an access.
+    url: Endpoints,
+    /// Certificate of the other cluster's CA [default: that of --cacert, or those of this system].
+    #[arg(long, value_name = "FILE")]
+    remote_cacert: Option<PathBuf>,
+    /// This client's certificate for the other cluster [default: that of --cert].
+    #[arg(long, value_name = "FILE", requires = "remote_key")]
+    remote_cert: Option<PathBuf>,
+    /// That certificate's key.
+    #[arg(long, value_name = "FILE", requires = "remote_cert")]
+    remote_key: Option<PathBuf>,
+    /// A user of the other cluster. The password is asked for if it is not given.
+    #[arg(long, value_name = "NAME:PASSWORD", env = "SOLDER_REMOTE_USER", hide_env_values = true)]
+    remote_user: Option<String>,
+}
+
+/// Parts of errors, and what helps.
+pub(super) const ADVICE: [(&str, &str); 5] = [
+    ("of another CA", ": give the URL of an access, or name the CA with --remote-cacert"),
+    ("CertificateRequired", ": give --remote-cert and --remote-key"),
+    ("user name is empty", ": log in there with --remote-user NAME:PASSWORD"),
+    ("permission denied", ": the access, or the user of --remote-user, needs the keys of --prefix"),
+    ("answered 404", ": is it the address for clients of Solder, or of etcd 3.4 or newer?"),
+];
+
+pub(super) struct Remote {
+    options: Options,
+    login: Option<AuthenticateRequest>,
+}
+
+impl Remote {
+    pub(super) fn new(arguments: &Arguments, globals: &Globals) -> Result<Remote, Failure> {
+        let mut endpoints = arguments.url.0.clone().map_err(Failure::bad_arguments)?;
+        if endpoints.iter().any(Endpoint::lacks_security) {
+            let security = Arc::new(security(arguments, globals)?);
+            endpoints = endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect();
+        }
+        let user = arguments.remote_user.as_deref().map(|user| users::credential(user, None)).transpose()?;
+        let login = user.as_deref().and_then(|user| user.split_once(':'));
+        let login = login
+            .map(|(name, password)| AuthenticateRequest { name: name.into(), password: password.into() });
+        Ok(Remote { options: globals.options(endpoints), login })
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.options.endpoints[0].to_string()
+    }
+
+    /// Logs in, because etcd takes tokens only.
+    pub(super) async fn connect(&self, role: &str) -> Result<Side, Halt> {
+        let side = Side { is_remote: true, ..Side::new(role, self.options.clone()) };
+        let Some(login) = &self.login else { return Ok(side) };
+        let token = side.client.call(login).await.at(&side)?.token;
+        Ok(Side {
+            client: Client::new(Options { authorization: Some(token), ..side.client.options().clone() }),
+            ..side
+        })
+    }
+}
+
+fn security(arguments: &Arguments, globals: &Globals) -> Result<Security, Failure> {
+    let trust = match (&arguments.remote_cacert, globals.trust()?) {
+        (Some(path), _) => Trust::Authorities(tls::certificates(path)?),
+        (None, Some(trust)) => trust,
+        (None, None) => Trust::Authorities(tls::system_authorities()?),
+    };
+    Ok(globals.security(&trust, arguments.remote_cert.as_deref().zip(arguments.remote_key.as_deref()))?)
+}

@@ -1,0 +1,97 @@
+//! `queue`: jobs of which each is done by one taker. `keys` says how they are stored.
+
+mod keys;
+mod list;
+mod take;
+
+use std::ffi::OsString;
+
+use clap::Subcommand;
+
+use self::keys::{Name, Queue};
+use super::{
+    Failure, Output, Session, bytes, put,
+    store::{self, Cursor},
+};
+use crate::{
+    member::draw,
+    rpc::PutRequest,
+    types::{KeyRange, hex},
+};
+
+/// A job that fails is moved by a transaction, which must fit into a request with its other keys.
+const JOB_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Add a job to a queue, and print its ID.
+    Put {
+        /// The name of the queue.
+        name: Name,
+        /// What the taker gets [default: standard input].
+        value: Option<OsString>,
+    },
+    /// Wait for the oldest job of a queue, and print it or run a command for it.
+    Take(take::Arguments),
+    /// List the jobs of a queue, or all queues.
+    #[command(alias = "ls")]
+    List {
+        /// The name of the queue.
+        name: Option<Name>,
+    },
+    /// Put failed jobs back into their queue.
+    Retry {
+        /// The name of the queue.
+        name: Name,
+        /// One job [default: all that have failed].
+        id: Option<String>,
+    },
+}
+
+pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
+    let queue = |name: Name| Queue { client: &session.client, name: name.0 };
+    match command {
+        Command::Put { name, value } => add(&queue(name), value).await,
+        Command::Take(arguments) => take::run(&queue(arguments.name.clone()), &arguments, session).await,
+        Command::List { name: Some(name) } => list::jobs(&queue(name), session).await,
+        Command::List { name: None } => list::queues(session).await,
+        Command::Retry { name, id } => retry(&queue(name), id).await,
+    }
+}
+
+async fn add(queue: &Queue<'_>, value: Option<OsString>) -> Result<(), Failure> {
+    let value = match value {
+        Some(value) => bytes(&value),
+        None => put::read_value(&mut std::io::stdin())?,
+    };
+    if value.len() > JOB_BYTES_MAX {
+        return Err(Failure::error(
+            "a job has at most 1 MiB: keep the data elsewhere, and put its name into the queue",
+        ));
+    }
+    let id = hex(&draw()[..8]);
+    queue
+        .client
+        .put(&PutRequest { key: queue.key("jobs", id.as_bytes()), value, ..PutRequest::default() })
+        .await?;
+    Output::new().line(id);
+    Ok(())
+}
+
+async fn retry(queue: &Queue<'_>, id: Option<String>) -> Result<(), Failure> {
+    let range = id
+        .as_ref()
+        .map_or_else(|| queue.all("failed"), |id| KeyRange::single(queue.key("failed", id.as_bytes())));
+    let (mut failed, mut count, name) = (Cursor::new(queue.client, store::at(range, 0)), 0, &queue.name);
+    while let Some(job) = failed.next().await? {
+        count += usize::from(queue.retry(job).await?);
+    }
+    if let Some(id) = id.filter(|_| count == 0) {
+        return Err(Failure::error(format_args!(
+            "{id} is no failed job of {name}: `solder queue list {name}` shows them"
+        )));
+    }
+    Output::new()
+        .line(format_args!("{count} {} back in {name}", if count == 1 { "job is" } else { "jobs are" }));
+    Ok(())
+}

@@ -1,0 +1,271 @@
+//! Replaces a file so that it is whole at every moment, and so that its program runs with it in the end.
+//!
+//! Hidden files beside it, which patterns such as `conf.d/*` do not match, say after a power cut what is left to do:
+//!
+//! ```text
+//!   .NAME.solder-new       the new text, before the swap                          remove it
+//!   .NAME.solder-old       the old file, until check and reload have worked       put it back
+//!   .NAME.solder-none      the same, where there was no file                      remove the file
+//!   .NAME.solder-reload    the program may run with another text than the file    reload
+//! ```
+//!
+//! Going back needs no free space.
+
+use std::{
+    ffi::OsString,
+    fs::{self, File, OpenOptions},
+    io::{self, ErrorKind, Write as _},
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use async_io::Timer;
+use rustix::fs::{FlockOperation, flock};
+
+use super::{Commands, quote, shell};
+use crate::{cli::go, system};
+
+const LOCK_POLL: Duration = Duration::from_millis(50);
+
+/// A boot waits for a recovery, so that does not wait long for the lock.
+const RECOVERY_WAIT: Duration = Duration::from_secs(5);
+
+pub(super) struct Target {
+    path: PathBuf,
+    commands: Commands,
+}
+
+impl Target {
+    pub(super) fn new(path: PathBuf, commands: Commands) -> Target {
+        Target { path: std::path::absolute(&path).unwrap_or(path), commands }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// What to say after `install` has worked.
+    pub(super) fn done(&self, is_written: bool, revision: i64) -> String {
+        let what = match (is_written, &self.commands.reload) {
+            (false, _) => "is up to date",
+            (true, None) => "was written",
+            (true, Some(_)) => "was written and reloaded",
+        };
+        let revision = if revision > 0 { format!(" (revision {revision})") } else { String::new() };
+        format!("{} {what}{revision}", self.path.display())
+    }
+
+    /// Takes back a change that was interrupted.
+    pub(super) async fn recover(&self) -> Result<(), String> {
+        self.open(RECOVERY_WAIT.min(self.commands.time_limit)).await.map(drop)
+    }
+
+    async fn open(&self, longest_wait: Duration) -> Result<Place, String> {
+        let begun = Instant::now();
+        let place = loop {
+            match Place::lock(self.path.clone()) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock && begun.elapsed() < longest_wait => {
+                    Timer::after(LOCK_POLL).await
+                }
+                locked => break locked.map_err(|error| self.unwritable(&error))?,
+            };
+        };
+        if place.undo().map_err(|error| self.unwritable(&error))? {
+            tell!("{} is as it was before a change that was interrupted", self.path.display());
+        }
+        Ok(place)
+    }
+
+    /// Gives the file this text, if there is one, and makes sure that the program has read the file. True: it had another text.
+    pub(super) async fn install(&self, text: Option<&[u8]>) -> Result<bool, String> {
+        let (place, path) = (self.open(self.commands.time_limit).await?, self.path.display());
+        let Some(text) = text.filter(|text| !fs::read(&place.file).is_ok_and(|old| old == *text)) else {
+            return self
+                .settle(&place)
+                .await
+                .map(|()| false)
+                .map_err(|why| format!("{path} is not reloaded: {why}"));
+        };
+        let mut needs_reload = place.reload.exists();
+        let Err(why) = self.replace(&place, text, &mut needs_reload).await else { return Ok(true) };
+        let undone = place.undo().and_then(|_| if needs_reload { Ok(false) } else { remove(&place.reload) });
+        undone.map_err(|error| {
+            format!("{why}, and the old {path} cannot be put back: {}", go::reason(&error))
+        })?;
+        let also =
+            if self.settle(&place).await.is_ok() { "" } else { ". The reload fails with the old file, too" };
+        Err(format!("{path} stays as it was: {why}{also}"))
+    }
+
+    /// `needs_reload` is set once the program may have read the new text.
+    async fn replace(&self, place: &Place, text: &[u8], needs_reload: &mut bool) -> Result<(), String> {
+        let unwritable = |error: io::Error| self.unwritable(&error);
+        let check = self.commands.check.as_deref();
+        let early = check.filter(|check| check.contains("{}")).map(|check| with_path(check, &place.new));
+        place.prepare(text).map_err(unwritable)?;
+        self.run(early.as_deref()).await?;
+        place.swap().map_err(unwritable)?;
+        self.run(check.filter(|_| early.is_none())).await?;
+        *needs_reload = true;
+        self.run(self.commands.reload.as_deref()).await?;
+        place.accept().map_err(unwritable)
+    }
+
+    /// Reloads if the program may run with another text than the file has.
+    async fn settle(&self, place: &Place) -> Result<(), String> {
+        if place.reload.exists() {
+            self.run(self.commands.reload.as_deref()).await?;
+            remove(&place.reload).map_err(|error| self.unwritable(&error))?;
+        }
+        Ok(())
+    }
+
+    async fn run(&self, line: Option<&str>) -> Result<(), String> {
+        match line {
+            Some(line) => shell::run(line, self.commands.time_limit).await,
+            None => Ok(()),
+        }
+    }
+
+    fn unwritable(&self, error: &io::Error) -> String {
+        let advice = match error.kind() {
+            ErrorKind::PermissionDenied => ": run this as root, or as the owner of the file and its folder",
+            ErrorKind::WouldBlock => {
+                ": another program, such as a `solder render` in its reload, has locked the folder"
+            }
+            ErrorKind::NotFound => ": make its folder first",
+            _ => "",
+        };
+        format!("cannot write {}: {}{advice}", self.path.display(), go::reason(error))
+    }
+}
+
+fn with_path(check: &str, path: &Path) -> String {
+    check.replace("'{}'", "{}").replace("\"{}\"", "{}").replace("{}", &quote::shell(&path.to_string_lossy()))
+}
+
+/// The file and those beside it. Their folder is locked, so a check never sees a file that another `render` is still trying.
+struct Place {
+    folder: File,
+    file: PathBuf,
+    new: PathBuf,
+    old: PathBuf,
+    none: PathBuf,
+    reload: PathBuf,
+}
+
+impl Place {
+    fn lock(mut file: PathBuf) -> io::Result<Place> {
+        // As the kernel's limit. A link stays a link, also if its target does not exist yet.
+        const LINKS_MAX: usize = 40;
+        for _ in 0..LINKS_MAX {
+            let Ok(target) = fs::read_link(&file) else { break };
+            file.pop();
+            file.push(target);
+        }
+        let is_special = fs::symlink_metadata(&file).is_ok_and(|found| !found.is_file());
+        let (Some(parent), Some(name), false) = (file.parent(), file.file_name(), is_special) else {
+            return Err(io::Error::other("it is no ordinary file. With - in its place, the text is printed"));
+        };
+        let folder = File::open(parent)?;
+        flock(&folder, FlockOperation::NonBlockingLockExclusive)?;
+        let [new, old, none, reload] = ["new", "old", "none", "reload"].map(|kind| {
+            parent.join(OsString::from_iter([".".as_ref(), name, ".solder-".as_ref(), kind.as_ref()]))
+        });
+        Ok(Place { folder, file, new, old, none, reload })
+    }
+
+    /// Keeps the old file, and writes the new one beside it.
+    fn prepare(&self, text: &[u8]) -> io::Result<()> {
+        match fs::hard_link(&self.file, &self.old) {
+            Ok(()) => {}
+            Err(error) if error.kind() == ErrorKind::NotFound => mark(&self.none)?,
+            // FAT, as in /boot, has no links.
+            Err(_) => {
+                self.write_new(&fs::read(&self.file)?)?;
+                system::rename(&self.new, &self.old)?;
+            }
+        }
+        self.write_new(text)
+    }
+
+    fn write_new(&self, text: &[u8]) -> io::Result<()> {
+        let before = fs::metadata(&self.file).ok();
+        let mode = if before.is_some() { 0o600 } else { 0o644 };
+        let mut new = OpenOptions::new().write(true).create_new(true).mode(mode).open(&self.new)?;
+        new.write_all(text)?;
+        if let Some(before) = before {
+            fchown(&new, Some(before.uid()), Some(before.gid()))?;
+            new.set_permissions(before.permissions())?;
+        }
+        new.sync_all()
+    }
+
+    fn swap(&self) -> io::Result<()> {
+        mark(&self.reload)?;
+        self.folder.sync_all()?;
+        system::rename(&self.new, &self.file)
+    }
+
+    fn accept(&self) -> io::Result<()> {
+        remove(&self.old)?;
+        remove(&self.none)?;
+        self.folder.sync_all()?;
+        remove(&self.reload).map(drop)
+    }
+
+    /// False: no change was under way.
+    fn undo(&self) -> io::Result<bool> {
+        remove(&self.new)?;
+        if self.old.exists() {
+            system::rename(&self.old, &self.file)?;
+            // Before the swap both are names of one file, and a rename leaves them.
+            remove(&self.old)?;
+        } else if self.none.exists() {
+            remove(&self.file)?;
+            self.folder.sync_all()?;
+            remove(&self.none)?;
+        } else {
+            return Ok(false);
+        }
+        self.folder.sync_all().map(|()| true)
+    }
+}
+
+/// Never follows a link, which another user of the folder could have put there.
+fn mark(path: &Path) -> io::Result<()> {
+    match File::create_new(path) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// False: it was not there.
+fn remove(path: &Path) -> io::Result<bool> {
+    // On a read-only file system, even the removal of nothing fails.
+    if fs::symlink_metadata(path).is_ok() { fs::remove_file(path).map(|()| true) } else { Ok(false) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_ends_after_any_step_is_undone_unless_it_was_accepted() {
+        for (old, steps) in
+            [None, Some("old")].into_iter().flat_map(|old| (1..=3).map(move |steps| (old, steps)))
+        {
+            let folder = tempfile::tempdir().expect("a directory");
+            let place = Place::lock(folder.path().join("site.conf")).expect("a lock");
+            old.into_iter().for_each(|old| fs::write(&place.file, old).expect("room"));
+            let all = [|place: &Place| place.prepare(b"new"), Place::swap, Place::accept];
+            all[..steps].iter().for_each(|step| step(&place).expect("room"));
+            assert_eq!(place.undo().expect("room"), steps < 3);
+            let wanted = if steps == 3 { Some("new") } else { old };
+            assert_eq!(fs::read_to_string(&place.file).ok().as_deref(), wanted, "{steps} steps");
+            let left = [&place.new, &place.old, &place.none, &place.reload].map(|path| path.exists());
+            assert_eq!(left, [false, false, false, steps == 2], "{steps} steps");
+        }
+    }
+}

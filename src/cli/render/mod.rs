@@ -1,0 +1,228 @@
+//! `render TEMPLATE FILE`: keeps a file in step with keys, and a program in step with that file.
+//!
+//! ```text
+//!   template + keys at one revision --> text --differs--> swap, check, reload --fails--> old file back, retry
+//!        ^                                                                                        |
+//!        +------------- a key that was read changes, or the template does ------------------------+
+//! ```
+//!
+//! `template` makes the text from what `reader` reads, with the filters of `quote`. `file` replaces the file, and runs commands by `shell`.
+
+mod file;
+mod quote;
+mod reader;
+mod shell;
+mod template;
+
+use std::{
+    fs,
+    future::pending,
+    path::{Path, PathBuf},
+    time::{Duration, Instant, SystemTime},
+};
+
+use async_io::Timer;
+use clap::Args;
+use futures_lite::{StreamExt as _, future::or};
+
+use self::{file::Target, reader::Reads, template::Rendered};
+use super::{
+    Failure, Output, Session,
+    backoff::{Backoff, chance},
+    child,
+    store::{self, Changes},
+    trouble::Trouble,
+    values,
+};
+use crate::{client::Client, signal::moment};
+
+/// Changes with less time between them become one, for at most `COLLECTED_MAX`.
+const QUIET: Duration = Duration::from_millis(200);
+const COLLECTED_MAX: Duration = Duration::from_secs(2);
+
+/// A unit that never gets ready must not hold the file back for ever.
+const BOOT_WAIT_MAX: Duration = Duration::from_secs(120);
+
+const TEMPLATE_POLL: Duration = Duration::from_secs(2);
+
+/// No key tells of a new address of the board, of a file that was edited, or of a server that hangs.
+const RENDER_EVERY: Duration = Duration::from_secs(60);
+
+#[derive(Args)]
+pub(super) struct Arguments {
+    /// A Jinja template with get('key'), keys('prefix/'), services('name') and self.
+    template: PathBuf,
+    /// The file to write. With - the text is printed once.
+    file: PathBuf,
+    #[command(flatten)]
+    commands: Commands,
+    /// Write the file once and end. The exit status is 1 if the template, the check or the reload fails.
+    #[arg(long)]
+    once: bool,
+    /// Wait a random time, at most TIME, after a change, so that many boards do not reload at once.
+    #[arg(long, value_name = "TIME", value_parser = values::time)]
+    splay: Option<Duration>,
+}
+
+#[derive(Args)]
+struct Commands {
+    /// A shell command that must accept the new file. With {} for its path, it runs before the old file is replaced.
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<String>,
+    /// A shell command that makes the program read the file.
+    #[arg(long, value_name = "COMMAND")]
+    reload: Option<String>,
+    /// Time after which a check or reload is killed, and has failed.
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = values::some_time)]
+    time_limit: Duration,
+}
+
+pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
+    let Arguments { template, file, commands, once, splay } = arguments;
+    let client = &session.client;
+    if ["-", "/dev/stdout"].map(Path::new).contains(&&*file) {
+        let text = template::render(&template, client).await.into_text()?;
+        Output::new().bytes(&text);
+        return Ok(());
+    }
+    if fs::canonicalize(&file)
+        .is_ok_and(|file| fs::canonicalize(&template).is_ok_and(|template| template == file))
+    {
+        return Err(Failure::bad_arguments("the file would replace its own template: name another one"));
+    }
+    let is_checked_in_place = commands.check.as_ref().is_some_and(|check| !check.contains("{}"));
+    let target = Target::new(file, commands);
+    // Each attempt begins with the same step, and reports its errors.
+    let _ = target.recover().await;
+    // At a boot, programs that read the file wait for this. Without systemd there is nothing to tell.
+    let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+    if once {
+        Timer::after(chance(splay)).await;
+        let rendered = template::render(&template, client).await;
+        // A signal must not leave a file that was not checked.
+        let _signals = child::stop_signals()?;
+        let (revision, text) = (rendered.reads.revision, rendered.into_text());
+        let installed = target.install(text.as_deref().ok()).await;
+        text?;
+        tell!("{}", target.done(installed?, revision));
+        return Ok(());
+    }
+    if is_checked_in_place && std::env::var_os("NOTIFY_SOCKET").is_some() {
+        // A program that starts while a bad file is being checked fails, and stays down. How the boot has gone does not matter.
+        let _ = shell::run("systemctl is-system-running --wait", BOOT_WAIT_MAX).await;
+    }
+    let trouble = Trouble::new(&format!("render {}", target.path().display()));
+    let mut keeper = Keeper { target, trouble: &trouble, failed: None, is_first: true };
+    or(keeper.run(&template, splay, client), trouble.publish(client)).await
+}
+
+struct Keeper<'a> {
+    target: Target,
+    trouble: &'a Trouble,
+    failed: Option<Failed>,
+    is_first: bool,
+}
+
+/// An attempt that is repeated until it works or the text is another one.
+struct Failed {
+    text: Option<Vec<u8>>,
+    retry_at: Instant,
+    backoff: Backoff,
+}
+
+impl Keeper<'_> {
+    async fn run(
+        &mut self,
+        template: &Path,
+        splay: Option<Duration>,
+        client: &Client,
+    ) -> Result<(), Failure> {
+        let mut signals = child::stop_signals()?;
+        let mut backoff = Backoff::CONNECTION;
+        loop {
+            let saved = saved_at(template);
+            let Rendered { text, reads } = template::render(template, client).await;
+            self.attempt(text, reads.revision).await;
+            let pause = match &reads.error {
+                Some(error) if store::may_pass(error) => backoff.pause(),
+                Some(_) => RENDER_EVERY / 6,
+                None => {
+                    backoff = Backoff::CONNECTION;
+                    RENDER_EVERY
+                }
+            };
+            let timers = or(
+                moment(Some(Instant::now() + pause)),
+                moment(self.failed.as_ref().map(|failed| failed.retry_at)),
+            );
+            let is_stopped = async {
+                let unchanged = async {
+                    or(timers, edited(template, saved)).await;
+                    false
+                };
+                if or(keys_changed(client, &reads), unchanged).await {
+                    Timer::after(chance(splay)).await;
+                }
+                false
+            };
+            if or(async { signals.next().await.is_some() }, is_stopped).await {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn attempt(&mut self, text: Result<Vec<u8>, String>, revision: i64) {
+        let path = self.target.path().display();
+        let text = text.map_err(|why| self.trouble.set(format!("{path} is not updated: {why}"))).ok();
+        self.failed.take_if(|failed| failed.text != text);
+        if self.failed.as_ref().is_some_and(|failed| Instant::now() < failed.retry_at) {
+            return;
+        }
+        let mut backoff = self.failed.take().map_or(Backoff::COMMAND, |failed| failed.backoff);
+        match self.target.install(text.as_deref()).await {
+            Ok(_) if text.is_none() => {}
+            Ok(is_written) => {
+                if self.trouble.end() | std::mem::take(&mut self.is_first) | is_written {
+                    tell!("{}", self.target.done(is_written, revision));
+                }
+            }
+            Err(why) => {
+                self.trouble.set(format!("{why}. It is tried again"));
+                self.failed = Some(Failed { text, retry_at: Instant::now() + backoff.pause(), backoff });
+            }
+        }
+    }
+}
+
+/// Returns when the keys have to be read again. False: only because the watch has ended.
+async fn keys_changed(client: &Client, reads: &Reads) -> bool {
+    if reads.ranges.is_empty() {
+        return pending().await;
+    }
+    if let Ok(mut changes) = Changes::after(client, &reads.ranges, reads.revision).await
+        && changes.next().await.is_ok()
+    {
+        let last = Instant::now() + COLLECTED_MAX;
+        let quiet = || async {
+            Timer::at(last.min(Instant::now() + QUIET)).await;
+            Ok(None)
+        };
+        while let Ok(Some(_)) = or(quiet(), changes.next()).await {}
+        return true;
+    }
+    // If the reason lasts, the next read meets it too, and reports it.
+    Timer::after(Duration::from_secs(1)).await;
+    false
+}
+
+fn saved_at(template: &Path) -> Option<SystemTime> {
+    fs::metadata(template).and_then(|found| found.modified()).ok()
+}
+
+async fn edited(template: &Path, before: Option<SystemTime>) {
+    while saved_at(template) == before {
+        Timer::after(TEMPLATE_POLL).await;
+    }
+    // The editor may still be writing.
+    Timer::after(QUIET).await;
+}

@@ -1,0 +1,154 @@
+//! Reads, watches and parts of transactions, for the commands that build on keys: `render`, `mirror` and `queue`.
+
+use std::collections::VecDeque;
+
+use crate::{
+    client::{Client, ClientError, Stream, equal},
+    rpc::{
+        self, Compare, CompareOperand, CompareTarget, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest,
+        RequestOp, ResponseHeader, StreamCall as _, WatchCreateRequest, WatchRequest, WatchResponse,
+    },
+    types::{Bytes, KeyRange},
+};
+
+/// Sizes of values are not known in advance, so pages begin small, and grow while they have fewer bytes than this.
+const PAGE_BYTES: usize = 256 << 10;
+const PAGE_KEYS_FIRST: i64 = 8;
+const PAGE_KEYS_MAX: i64 = 2048;
+
+/// gRPC's code for a full store, and for too many requests.
+pub(super) const RESOURCE_EXHAUSTED: u32 = 8;
+
+/// `revision` 0: the newest.
+pub(super) fn at(range: KeyRange, revision: i64) -> RangeRequest {
+    RangeRequest { key: range.key, range_end: range.range_end, revision, ..RangeRequest::default() }
+}
+
+pub(super) fn revision_of(header: &Option<ResponseHeader>) -> i64 {
+    header.as_ref().map_or(0, |header| header.revision)
+}
+
+pub(super) async fn get(
+    client: &Client,
+    key: &Bytes,
+    revision: i64,
+) -> Result<Option<KeyValue>, ClientError> {
+    Ok(client.range(&at(KeyRange::single(key.clone()), revision)).await?.kvs.pop())
+}
+
+pub(super) fn put(key: Bytes, value: impl Into<Bytes>, lease: i64) -> RequestOp {
+    RequestOp::Put(PutRequest { key, value: value.into(), lease, ..PutRequest::default() })
+}
+
+pub(super) fn delete(key: Bytes) -> RequestOp {
+    RequestOp::DeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
+}
+
+/// The key was last written at this revision. 0: it does not exist.
+pub(super) fn written_at(key: &Bytes, revision: i64) -> Compare {
+    equal(key, CompareTarget::Mod, CompareOperand::ModRevision(revision))
+}
+
+pub(super) fn has_code(error: &ClientError, wanted: u32) -> bool {
+    matches!(error, ClientError::Refused { code, .. } if *code == wanted)
+}
+
+/// Can it help to begin again: at another member, or at a newer revision?
+pub(super) fn may_pass(error: &ClientError) -> bool {
+    const DEADLINE_EXCEEDED: u32 = 4;
+    error.is_transient() || has_code(error, ClientError::OUT_OF_RANGE) || has_code(error, DEADLINE_EXCEEDED)
+}
+
+/// The keys of a range in their order, all at one revision, with one page in memory.
+pub(super) struct Cursor<'a> {
+    client: &'a Client,
+    request: RangeRequest,
+    page: VecDeque<KeyValue>,
+    has_more: bool,
+}
+
+impl<'a> Cursor<'a> {
+    pub(super) fn new(client: &'a Client, request: RangeRequest) -> Cursor<'a> {
+        let limit = if request.keys_only { PAGE_KEYS_MAX } else { PAGE_KEYS_FIRST };
+        Cursor { client, request: RangeRequest { limit, ..request }, page: VecDeque::new(), has_more: true }
+    }
+
+    /// The revision that is read. It is known after the first `next`.
+    pub(super) fn revision(&self) -> i64 {
+        self.request.revision
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<KeyValue>, ClientError> {
+        self.next_if(|_| true).await
+    }
+
+    pub(super) async fn next_if(
+        &mut self,
+        is_wanted: impl FnOnce(&Bytes) -> bool,
+    ) -> Result<Option<KeyValue>, ClientError> {
+        while self.page.is_empty() && self.has_more {
+            match self.read_page().await {
+                Err(ClientError::TooLarge { .. }) if self.request.limit > 1 => self.request.limit = 1,
+                read => read?,
+            }
+        }
+        Ok(if self.page.front().is_some_and(|kv| is_wanted(&kv.key)) { self.page.pop_front() } else { None })
+    }
+
+    async fn read_page(&mut self) -> Result<(), ClientError> {
+        let page = self.client.range(&self.request).await?;
+        let request = &mut self.request;
+        if request.revision == 0 {
+            request.revision = revision_of(&page.header);
+        }
+        if let Some(last) = page.kvs.last() {
+            request.key = [&last.key[..], b"\0"].concat().into();
+        }
+        let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+        request.limit =
+            if bytes < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 }.clamp(1, PAGE_KEYS_MAX);
+        self.has_more = page.more && !page.kvs.is_empty();
+        self.page = page.kvs.into();
+        Ok(())
+    }
+}
+
+/// Watches of several ranges on one connection. Unlike a `Watch` they end with it: the server that answers next may have other data,
+/// as after a restored backup.
+pub(super) struct Changes(Stream);
+
+impl Changes {
+    pub(super) async fn after(
+        client: &Client,
+        ranges: &[KeyRange],
+        revision: i64,
+    ) -> Result<Changes, ClientError> {
+        let mut body = Vec::new();
+        for KeyRange { key, range_end } in ranges.iter().cloned() {
+            let start_revision = revision.saturating_add(1);
+            let request = WatchCreateRequest {
+                key,
+                range_end,
+                start_revision,
+                fragment: true,
+                ..WatchCreateRequest::default()
+            };
+            rpc::encode_into(&WatchRequest::Create(request), &mut body);
+        }
+        client.led_stream(WatchRequest::TARGET.path, &body).await.map(Changes)
+    }
+
+    /// The next message with events. `None`: the history that is needed was compacted. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Result<Option<WatchResponse>, ClientError> {
+        let why = loop {
+            match self.0.next::<WatchResponse>().await? {
+                Some(response) if response.compact_revision > 0 => return Ok(None),
+                Some(response) if response.canceled => break response.cancel_reason,
+                Some(response) if response.events.is_empty() => {}
+                Some(response) => return Ok(Some(response)),
+                None => break "the watch ended".to_owned(),
+            }
+        };
+        Err(ClientError::Broken { endpoint: self.0.endpoint().to_string(), what: why, unknown: false })
+    }
+}

@@ -1,0 +1,93 @@
+//! Tells why a long-running command does not get its work done: on standard error, and by a key that `solder status` and the page show.
+//!
+//! The key is on a lease, so it ends with the process. Nothing is written or renewed while there is no trouble.
+
+use std::{cell::RefCell, time::Duration};
+
+use async_io::Timer;
+use futures_lite::future::or;
+
+use crate::{
+    client::{Client, ClientError},
+    rpc::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest},
+    services::TROUBLES,
+    signal::Signal,
+    system::host_name,
+    types::Bytes,
+};
+
+const TTL_S: i64 = 20;
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+pub(super) struct Trouble {
+    key: Bytes,
+    reason: RefCell<Option<String>>,
+    changed: Signal,
+}
+
+impl Trouble {
+    /// `task` tells this command from the others of this machine.
+    pub(super) fn new(task: &str) -> Trouble {
+        let key = format!("{TROUBLES}{}/{task}", host_name()).into_bytes().into();
+        Trouble { key, reason: RefCell::default(), changed: Signal::new() }
+    }
+
+    /// The same reason is told once.
+    pub(super) fn set(&self, reason: String) {
+        if self.reason.borrow().as_ref() != Some(&reason) {
+            tell!("Error: {reason}");
+            self.reason.replace(Some(reason));
+            self.changed.raise();
+        }
+    }
+
+    /// False: there was none.
+    pub(super) fn end(&self) -> bool {
+        self.reason.take().inspect(|_| self.changed.raise()).is_some()
+    }
+
+    /// Keeps the key up to date. Never returns.
+    pub(super) async fn publish<T>(&self, client: &Client) -> T {
+        let mut lease = None;
+        loop {
+            match self.publish_once(client, &mut lease).await {
+                Ok(()) => {}
+                Err(error) if error.is_transient() => drop(Timer::after(RETRY_AFTER).await),
+                Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) if lease.take().is_some() => {}
+                Err(error) => {
+                    tell!(
+                        "Warning: `solder status` does not show this: cannot write {}: {error}",
+                        self.key.escape_ascii()
+                    );
+                    self.changed.raised().await;
+                }
+            }
+        }
+    }
+
+    /// Returns when the key has to be written again.
+    async fn publish_once(&self, client: &Client, lease: &mut Option<i64>) -> Result<(), ClientError> {
+        let changed = async {
+            self.changed.raised().await;
+            Ok(())
+        };
+        let Some(reason) = self.reason.borrow().clone() else {
+            if let Some(id) = lease.take() {
+                client.lease_revoke(&LeaseRevokeRequest { id }).await?;
+            }
+            return changed.await;
+        };
+        let id = match *lease {
+            Some(id) => id,
+            None => *lease.insert(client.lease_grant(&LeaseGrantRequest { ttl: TTL_S, id: 0 }).await?.id),
+        };
+        let (key, value) = (self.key.clone(), reason.into_bytes().into());
+        client.put(&PutRequest { key, value, lease: id, ..PutRequest::default() }).await?;
+        let expired = async {
+            let mut keep_alive = client.keep_alive(id);
+            while keep_alive.next().await?.is_some() {}
+            Ok(())
+        };
+        or(changed, expired).await
+    }
+}

@@ -1,0 +1,270 @@
+//! `solder mirror`: the copy becomes equal after every break, nothing is written twice, and no other key is deleted.
+
+use std::{
+    collections::BTreeMap,
+    env, fs, thread,
+    time::{Duration, Instant},
+};
+
+use serde_json::{Value, json};
+
+use super::{
+    access::{kitchen, new_access},
+    board::Board,
+    running::{Running, assert_has},
+    support::{
+        client::{Client, b64},
+        net::Net,
+        server::Server,
+    },
+};
+
+fn url(board: &Board) -> String {
+    format!("http://{}", board.0.address())
+}
+
+/// Value and version of each key below `s/`. Equal versions show that no change was left out or repeated.
+type Keys = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
+
+fn keys(board: &Board) -> Option<Keys> {
+    let rows = board.0.client().prefix(b"s/").ok()?.rows;
+    Some(rows.into_iter().map(|row| (row.key, (row.value, row.version))).collect())
+}
+
+fn values(board: &Board) -> String {
+    board.ok(&["get", "--prefix", "s/"]).replace('\n', " ")
+}
+
+fn put_all(client: &mut Client, keys: impl Iterator<Item = String>, value: &str, lease: i64) -> bool {
+    let put = |key: String| json!({"request_put": {"key": b64(key.as_bytes()), "value": b64(value.as_bytes()), "lease": lease}});
+    client.call("/v3/kv/txn", &json!({"success": keys.map(put).collect::<Value>()})).is_ok()
+}
+
+fn mirror(source: &Board, target: &Board) -> Running {
+    Running::start(&mut target.command(&["mirror", &url(source), "--prefix=s/"]))
+}
+
+fn compact(board: &Board) {
+    board.ok(&["put", "elsewhere", ""]);
+    board.ok(&["compaction", &board.revision().to_string()]);
+}
+
+#[test]
+fn a_mirror_continues_and_after_a_compaction_sends_what_differs() {
+    let (source, target) = (Board::new(), Board::new());
+    let mut client = source.0.client();
+    for part in 0..3 {
+        assert!(put_all(&mut client, (0..128).map(|key| format!("s/many/{part}/{key}")), "x", 0));
+    }
+    client.put(b"s/many/largest", &vec![b'x'; 1_572_000]).expect("it fits");
+    let two = [mirror(&source, &target), mirror(&source, &target)];
+    two.iter().for_each(|one| one.says("mirroring"));
+    assert!(values(&source) == values(&target));
+    // Other writes of the target, between more transactions than the position remembers.
+    target.ok(&["put", "s/own", "stays"]);
+    for round in 0..40 {
+        client.put(b"s/a", &[b'0' + round]).expect("it serves");
+        two[0].until(|| {
+            target
+                .0
+                .client()
+                .get(b"s/a")
+                .is_ok_and(|found| found.rows.iter().any(|row| row.value == [b'0' + round]))
+        });
+        target.0.client().put(b"other", b"").expect("it serves");
+    }
+    drop(two);
+    source.ok(&["del", "--prefix", "s/many/"]);
+    for key in ["s/a", "s/a", "s/b", "s/c"] {
+        source.ok(&["put", key, "1"]);
+    }
+    let again = mirror(&source, &target);
+    again.until(|| values(&target) == "s/a 1 s/b 1 s/c 1 s/own stays ");
+    assert_eq!(keys(&target).expect("it serves")[&b"s/a"[..]].1, 42);
+    assert_eq!(again.stop(), Some(0));
+    source.ok(&["del", "s/a"]);
+    source.ok(&["put", "s/b", "2"]);
+    compact(&source);
+    let again = mirror(&source, &target);
+    again.says("1 written, 1 deleted");
+    assert_has(&again.errors(), "keeps keys that other clients wrote there (1, such as \"s/own\")");
+    assert_eq!(values(&target), "s/b 2 s/c 1 s/own stays ");
+    drop(source);
+    again.until(|| target.run(&["status"]).1.contains("the mirror of \"s/\" is interrupted"));
+}
+
+#[test]
+fn a_prefix_has_one_home() {
+    let (mut source, target) = (Board::new(), Board::new());
+    source.ok(&["put", "s/a", "1"]);
+    target.ok(&["put", "s/own", "2"]);
+    let (from, back) = (url(&source), url(&target));
+    let once = |more: &[&'static str]| [&["mirror", &from, "--once", "--prefix=s/"], more].concat();
+    assert_has(&source.refused(&once(&["--overwrite"])), "are the same cluster");
+    assert_has(&target.refused(&once(&[])), "has keys already");
+    for side in [&source, &target] {
+        side.ok(&["put", "s/both", "3"]);
+    }
+    target.ok(&once(&["--merge"]));
+    source.ok(&["del", "s/both"]);
+    target.ok(&once(&[]));
+    assert_eq!(values(&target), "s/a 1 s/own 2 ");
+    assert_has(&target.ok(&once(&["--overwrite"])), "0 written, 1 deleted");
+    assert_has(
+        &source.refused(&["mirror", &back, "--once", "--prefix=s/deeper/", "--overwrite"]),
+        "a prefix has one home",
+    );
+    assert_has(&target.refused(&once(&["--to", "--overwrite"])), "a prefix has one home");
+    assert_has(&target.refused(&["mirror", &from, "--once", "--overwrite"]), "from another mirror");
+    // A new card with the same settings must not empty the only copy, even once its revision is as high.
+    source.0.kill();
+    fs::remove_dir_all(source.0.data_dir()).expect("it is ours");
+    source.0.start();
+    for _ in 0..6 {
+        assert_has(&target.refused(&once(&[])), "Nothing was changed");
+        compact(&source);
+    }
+    assert_eq!(values(&target), "s/a 1 ");
+}
+
+#[test]
+fn a_second_move_brings_back_what_has_expired_at_the_target() {
+    let (source, target) = (Board::new(), Board::new());
+    let mut client = source.0.client();
+    client.call("/v3/lease/grant", &json!({"ID": 7, "TTL": 600})).expect("it serves");
+    assert!(put_all(&mut client, ["s/leased".to_owned()].into_iter(), "1", 7));
+    for _ in 0..2 {
+        assert_has(&target.ok(&["mirror", &url(&source), "--once"]), "1 written");
+        assert_eq!(values(&target), "s/leased 1 ");
+        target.ok(&["lease", "revoke", "7"]);
+        assert_eq!(values(&target), "");
+    }
+}
+
+#[test]
+fn an_access_to_the_prefix_is_enough_in_both_directions() {
+    let (own, other) = (Board::new(), kitchen());
+    let access = new_access(&other, &["--prefix", "s/"]);
+    own.ok(&["put", "s/out/a", "1"]);
+    other.ok(&["put", "s/in/b", "2"]);
+    own.ok(&["mirror", "--to", &access, "--once", "--prefix=s/out/"]);
+    own.ok(&["mirror", &access, "--once", "--prefix=s/in/"]);
+    assert_eq!([values(&own), values(&other)], ["s/in/b 2 s/out/a 1 "; 2]);
+    assert_has(&own.refused(&["mirror", &access, "--once", "--prefix=s/out/", "--overwrite"]), "one home");
+    let denied = own.refused(&["mirror", &access, "--once", "--prefix=t/"]);
+    assert!(denied.contains("permission denied") && !denied.contains("/access/"), "{denied}");
+}
+
+/// With `ETCD=path/to/etcd` that is the source, with 100 000 keys.
+#[test]
+fn a_store_moves_in_with_its_leases_while_it_is_written_to() {
+    let (source, parts) = match env::var_os("ETCD") {
+        Some(etcd) => (Board(Server::of(etcd.into(), &[])), 1000),
+        None => (Board::new(), 10),
+    };
+    let (target, mut client) = (Board::new(), source.0.client());
+    for part in 1..=parts {
+        client.call("/v3/lease/grant", &json!({"ID": part, "TTL": 3600})).expect("it serves");
+        assert!(put_all(
+            &mut client,
+            (0..100).map(|key| format!("s/{part}/{key}")),
+            "value",
+            part * (part % 2)
+        ));
+    }
+    let once = || target.ok(&["mirror", &url(&source), "--once"]);
+    let begun = Instant::now();
+    thread::scope(|scope| {
+        let moving = scope.spawn(once);
+        for step in (0..1_000_000).take_while(|_| !moving.is_finished()) {
+            client
+                .put(format!("s/{}/0", step % parts).as_bytes(), step.to_string().as_bytes())
+                .expect("it serves");
+            client.delete(format!("s/{}/1", step % parts).as_bytes()).expect("it serves");
+        }
+        println!("{} in {:?}", moving.join().expect("it works"), begun.elapsed());
+    });
+    assert_has(&once(), &format!("leases: {parts}\n"));
+    let all = |board: &Board| {
+        let found = board
+            .0
+            .client()
+            .call("/v3/kv/range", &json!({"key": b64(b"s/"), "range_end": b64(b"s0")}))
+            .expect("it serves");
+        found["kvs"]
+            .as_array()
+            .expect("keys")
+            .iter()
+            .map(|kv| json!([kv["key"], kv["value"], kv["lease"]]))
+            .collect::<Vec<_>>()
+    };
+    assert!(all(&source) == all(&target));
+    assert_has(&target.ok(&["lease", "keep-alive", "--once", "2"]), "TTL(3600)");
+}
+
+/// `ROUNDS=200` takes ten minutes.
+#[test]
+fn kills_and_partitions_of_both_sides() {
+    let Some(net) = Net::lay(2) else { return };
+    let homes = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let mut sides = [0, 1].map(|side| {
+        Board(Server::elsewhere(homes[side].path(), net.address(side, 2379), net.runner(side), &[]))
+    });
+    sides.iter_mut().for_each(|side| side.0.start());
+    let mut running = mirror(&sides[0], &sides[1]);
+    running.says("mirroring");
+    sides[1].ok(&["put", "s/own", ""]);
+    let mut chance = fastrand::Rng::with_seed(1);
+    for round in 0..env::var("ROUNDS").map_or(6, |rounds| rounds.parse().expect("a number")) {
+        let (mut client, mut dice) = (sides[0].0.client().patient_for(Duration::from_secs(1)), chance.fork());
+        let ends = Instant::now() + Duration::from_secs(1);
+        // Writes may fail: the source is compared as it is.
+        let writer = thread::spawn(move || {
+            for step in (0..2000).take_while(|_| Instant::now() < ends) {
+                let part = format!("s/{round}/{}", dice.u8(..4));
+                match dice.u8(..20) {
+                    0 => drop(client.call(
+                        "/v3/kv/deleterange",
+                        &json!({"key": b64(b"s/"), "range_end": b64(part.as_bytes())}),
+                    )),
+                    kind => drop(put_all(
+                        &mut client,
+                        (0..if kind < 4 { 128 } else { 2 }).map(|key| format!("{part}/{key}")),
+                        &step.to_string(),
+                        0,
+                    )),
+                }
+            }
+        });
+        thread::sleep(Duration::from_millis(chance.u64(..800)));
+        let (fault, side) = (round % 6, round % 2);
+        match fault {
+            0 | 1 => sides[side].0.kill(),
+            2 | 3 => net.unplug(side),
+            _ => running.signal(rustix::process::Signal::KILL),
+        }
+        writer.join().expect("no panic");
+        match fault {
+            0 | 1 => sides[side].0.start(),
+            2 | 3 => {
+                // Some are shorter than the timeouts of a connection, and some longer.
+                thread::sleep(Duration::from_millis(chance.u64(..10_000)));
+                net.plug(side);
+            }
+            _ => {
+                (fault == 5).then(|| compact(&sides[0]));
+                running = mirror(&sides[0], &sides[1]);
+            }
+        }
+        running.until(|| {
+            let (Some(source), Some(mut target)) = (keys(&sides[0]), keys(&sides[1])) else { return false };
+            assert!(target.remove(&b"s/own"[..]).is_some(), "round {round}: the target's own key is gone");
+            // A comparison leaves versions out.
+            let is_exact = |key: &[u8]| fault != 5 && key.starts_with(format!("s/{round}/").as_bytes());
+            let is_copied = |(key, kept): (&Vec<u8>, &(Vec<u8>, i64))| {
+                target.get(key).is_some_and(|copy| copy.0 == kept.0 && (copy.1 == kept.1 || !is_exact(key)))
+            };
+            source.len() == target.len() && source.iter().all(is_copied)
+        });
+    }
+}

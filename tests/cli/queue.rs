@@ -1,0 +1,135 @@
+//! `solder queue`: each job is done by one taker, and comes back only if that has failed or died.
+
+use std::{collections::BTreeSet, fs};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::{
+    board::Board,
+    running::{Running, assert_has},
+};
+
+/// Value, state and tries of each job.
+fn jobs(board: &Board) -> Value {
+    let list: Vec<Value> =
+        serde_json::from_str(&board.ok(&["queue", "list", "q", "-w", "json"])).expect("JSON");
+    list.iter().map(|job| json!([job["value"], job["state"], job["tries"]])).collect()
+}
+
+#[test]
+fn jobs_are_taken_in_order_and_leave_nothing() {
+    let board = Board::new();
+    board.ok(&["queue", "put", "q", "first"]);
+    board.ok(&["put", "queues/q/tries/0-by-another-language", "5 of an earlier job"]);
+    board.ok(&["put", "queues/q/jobs/0-by-another-language", "second"]);
+    assert_eq!(board.feed(&["queue", "put", "q"], b"thi\0rd").0, 0);
+    assert_eq!(
+        board.ok(&["queue", "list"]),
+        "QUEUE  WAITING  TAKEN  FAILED  IDLE TAKERS\nq      3        0      0       0\n"
+    );
+    assert_eq!(board.ok(&["queue", "take", "q"]), "first\n");
+    assert_eq!(
+        board.ok(&["queue", "take", "q", "--", "sh", "-c", "echo $SOLDER_JOB_VALUE $SOLDER_JOB_TRY"]),
+        "second 1\n"
+    );
+    assert_eq!(board.ok(&["queue", "take", "q", "--", "cat"]), "thi\0rd");
+    assert_has(&board.refused(&["queue", "take", "q", "--wait=200ms"]), "got no job of q within 200ms");
+    assert_eq!(board.ok(&["get", "--prefix", ""]), "");
+}
+
+#[test]
+fn a_job_that_never_works_is_put_aside() {
+    let board = Board::new();
+    board.ok(&["queue", "put", "q", "bad"]);
+    let take = |command| board.refused(&["queue", "take", "q", "--tries=2", "--", command]);
+    assert_has(&take("/no/such/program"), "no such file");
+    assert_eq!(jobs(&board), json!([["bad", "waiting", 0]]));
+    assert_has(&take("false"), "failed in try 1 (exit status 1): it comes back in 2s");
+    assert_has(&take("false"), "failed in try 2 (exit status 1): it is put aside");
+    assert_eq!(jobs(&board), json!([["bad", "failed", 2]]));
+    assert_eq!(board.ok(&["queue", "retry", "q"]), "1 job is back in q\n");
+    // A job that kills its takers ends there too.
+    let flags = ["queue", "take", "q", "--tries=1"];
+    board.command(&flags).args(["--", "sh", "-c", "kill -9 $PPID"]).output().expect("it starts");
+    Running::start(board.command(&flags).arg("--forever"))
+        .says("(its taker died or was cut off): it is put aside");
+}
+
+#[test]
+fn a_taker_that_is_stopped_or_cut_off_gives_its_job_up() {
+    let board = Board::new();
+    board.ok(&["queue", "put", "q", "long"]);
+    let start = |ttl| {
+        let taker = Running::start(&mut board.command(&[
+            "queue",
+            "take",
+            "q",
+            "--forever",
+            ttl,
+            "--",
+            "sh",
+            "-c",
+            "trap 'kill $!; exit 0' TERM; sleep 600 & echo begun >&2; wait",
+        ]));
+        taker.says("begun");
+        taker
+    };
+    assert_eq!(start("--ttl=60s").stop(), Some(0));
+    assert_eq!(jobs(&board), json!([["long", "waiting", 0]]));
+    let taker = start("--ttl=3s");
+    board.0.signal(Signal::STOP);
+    taker.says("is left to other takers");
+    board.0.signal(Signal::CONT);
+    taker.until(|| taker.errors().matches("begun").count() > 1);
+}
+
+#[test]
+fn ten_takers_are_killed_at_random() {
+    let count = std::env::var("ROUNDS").map_or(6, |rounds| rounds.parse().expect("a number")) * 20;
+    let (board, log) = (Board::new(), tempfile::NamedTempFile::new().expect("a file"));
+    let mut client = board.0.client();
+    for job in 0..count {
+        client.put(format!("queues/q/jobs/{job}").as_bytes(), b"").expect("it serves");
+    }
+    let script = format!(
+        "exec >>{}; echo $SOLDER_JOB_ID $PPID begun; sleep 0.3; echo $SOLDER_JOB_ID $PPID done",
+        log.path().display()
+    );
+    let start = || {
+        Running::start(&mut board.command(&[
+            "queue",
+            "take",
+            "q",
+            "--forever",
+            "--tries=99",
+            "--",
+            "sh",
+            "-c",
+            &script,
+        ]))
+    };
+    let read = || fs::read_to_string(log.path()).expect("text");
+    let (mut takers, mut killed, mut chance) =
+        ([(); 10].map(|()| start()), BTreeSet::new(), fastrand::Rng::with_seed(1));
+    for done in (0..count).step_by(20) {
+        takers[0].until(|| read().matches("done").count() > done);
+        for _ in 0..2 {
+            killed.insert(std::mem::replace(&mut takers[chance.usize(..10)], start()).id().to_string());
+        }
+    }
+    takers[0].until(|| jobs(&board) == json!([]));
+    let log = read();
+    for job in 0..count {
+        let steps: Vec<_> =
+            log.lines().filter_map(|line| line.strip_prefix(&format!("{job} "))?.split_once(' ')).collect();
+        let [earlier @ .., (last, "begun"), (same, "done")] = &steps[..] else {
+            panic!("job {job}: {steps:?}")
+        };
+        assert!(
+            last == same && earlier.iter().all(|(taker, _)| killed.contains(*taker)),
+            "job {job}: {steps:?}"
+        );
+    }
+    println!("{count} jobs, {} takers killed, {} tries", killed.len(), log.matches("begun").count());
+}

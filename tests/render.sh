@@ -1,0 +1,120 @@
+#!/usr/bin/env bash
+# nginx, HAProxy and dnsmasq get their configuration from the templates that docs/render.md prints, through bad values, a full disk, and a
+# power cut before each sync, link and rename. Usage: tests/render.sh BINARY
+#
+# Runs in namespaces of its own, so it needs root; also those three programs, dig and strace.
+set -euo pipefail
+if [ "${IN_NAMESPACE:-}" != yes ]; then
+    IN_NAMESPACE=yes exec unshare --net --mount --pid --fork --kill-child --mount-proc -- "$0" "$(realpath "${1:?usage: tests/render.sh BINARY}")"
+fi
+solder=$1 manual=$(realpath "$(dirname "$0")/../docs/render.md") work=$(mktemp -d) passed=0
+export SOLDER_ENDPOINTS=127.0.0.1:2379 PATH=$PATH:/usr/sbin
+# A command that fails in this trap would set the exit status, and the card is mounted only if a step has failed.
+trap 'umount -l "$work/etc" "$work/card" 2>/dev/null || true; rm -rf "$work"' EXIT
+ip link set lo up
+cd "$work"
+mkdir etc card
+mount -t tmpfs -o size=1m none etc
+
+# eventually TEXT COMMAND...: until the command prints that.
+eventually() {
+    local ends=$((SECONDS + 90))
+    until [[ "$("${@:2}" 2>&1)" == *"$1"* ]]; do
+        [ "$SECONDS" -lt "$ends" ] || { tail -n 5 ./*.log && echo "FAILED: ${*:2} never prints $1" && exit 1; }
+        sleep 0.2
+    done
+    passed=$((passed + 1))
+}
+put() { eventually OK "$solder" put "$@"; }
+page() { curl -sS -m 5 --noproxy '*' "http://127.0.0.1:$1/"; }
+address() { dig +short +time=1 @127.0.0.1 "$1"; }
+
+for program in nginx haproxy dnsmasq; do
+    awk -v first="{# $program.j2 #}" '$0 == first { on = 1 } /^```$/ { on = 0 } on' "$manual" >"$program.j2"
+done
+cat >nginx.conf <<END
+pid $work/nginx.pid; error_log $work/error.log; events {}
+http {
+    access_log off;
+    server { listen 9001; return 200 hall; }
+    server { listen 9002; return 200 shed; }
+    include $work/etc/*.site;
+}
+END
+nginx="nginx -c $work/nginx.conf"
+$nginx
+"$solder" serve --data-dir data --no-mdns >server.log 2>&1 &
+put site/port 8000
+put balancer/port 8100
+put services/web/hall 127.0.0.1:9001
+put hosts/printer 10.0.0.9
+"$solder" render nginx.j2 etc/web.site --check "$nginx -t" --reload "$nginx -s reload" 2>nginx.log &
+# shellcheck disable=SC2016 # for the shell of the reload
+"$solder" render haproxy.j2 etc/haproxy.cfg --check 'haproxy -c -f {}' \
+    --reload 'haproxy -D -f etc/haproxy.cfg -p haproxy.pid -sf $(cat haproxy.pid 2>/dev/null)' 2>haproxy.log &
+"$solder" render dnsmasq.j2 etc/dnsmasq.conf --check 'dnsmasq --test -C {}' \
+    --reload "start-stop-daemon -K -o -R 5 -n dnsmasq; dnsmasq -R -h -x $work/dnsmasq.pid -C $work/etc/dnsmasq.conf" 2>dnsmasq.log &
+for port in 8000 8100; do eventually hall page "$port"; done
+eventually 10.0.0.9 address printer.lan
+
+echo 'a service moves to another board'
+put services/web/hall '{"addresses":["127.0.0.1"],"port":9001,"healthy":false}'
+eventually 502 page 8000
+put services/web/shed 127.0.0.1:9002
+for port in 8000 8100; do eventually shed page "$port"; done
+
+echo 'values that the checks refuse'
+put site/port 99999
+put balancer/port 99999
+put hosts/printer 10.0.0.999
+for file in web.site haproxy.cfg dnsmasq.conf; do eventually "$file stays as it was" "$solder" status; done
+for port in 8000 8100; do eventually shed page "$port"; done
+eventually 10.0.0.9 address printer.lan
+
+echo 'a full disk'
+flock etc cat /dev/zero >etc/filler 2>/dev/null || true
+put site/port 8001
+put balancer/port 8101
+put hosts/printer 10.0.0.10
+for file in web.site haproxy.cfg dnsmasq.conf; do eventually "$file: no space left" "$solder" status; done
+eventually 'listen 8000;' cat etc/web.site
+rm etc/filler
+for port in 8001 8101; do eventually shed page "$port"; done
+eventually 10.0.0.10 address printer.lan
+
+echo 'a bad template'
+echo '{% endfor %}' >>nginx.j2
+eventually 'syntax error' "$solder" status
+eventually shed page 8001
+
+# A copy of a mounted image has what has reached the disk, and nothing of the kernel's cache.
+echo 'power cuts'
+truncate -s 8M blank.img
+mkdir seed && echo old >seed/file && mkfs.ext4 -q -d seed blank.img
+if mount -o loop,ro blank.img card && umount card; then calls=(fsync linkat /^rename /^unlink); else calls=() && echo 'SKIPPED: no loop device'; fi
+# copy FROM TO: into a new file, because the loop device of the last one may not be detached yet, and would be used again with its cache.
+copy() { cp --remove-destination "$@"; }
+once=("$solder" render cut.j2 card/file --once --check '! grep bad card/file' --reload 'cp card/file loaded')
+for text in new bad; do
+    echo "$text" >cut.j2
+    for call in "${calls[@]}"; do
+        for step in {1..20}; do
+            copy blank.img before.img
+            mount -o loop before.img card
+            status=0
+            (strace -o /dev/null -e "inject=$call:signal=KILL:when=$step" "${once[@]}"; exit) 2>cut.log || status=$?
+            copy before.img after.img
+            umount card
+            mount -o loop after.img card
+            grep -qxE "old|$text" card/file || { echo "FAILED: the file is not whole after a cut at $call $step" && exit 1; }
+            # At worst the program starts first.
+            cp card/file loaded
+            "${once[@]}" 2>cut.log || [ "$text" = bad ]
+            for file in card/file loaded; do eventually "${text/bad/old}" cat "$file"; done
+            umount card
+            [ "$status" -gt 128 ] || break
+        done
+        [ "$step" -gt 1 ] || { echo "FAILED: no cut at $call" && exit 1; }
+    done
+done
+echo "test result: ok. $passed passed; 0 failed"
