@@ -109,11 +109,11 @@ fn other_sites_stay_out_whatever_cors_allows() {
     assert_eq!(status("/page/board", "Sec-Fetch-Site", "same-origin"), 200);
 }
 
-/// A page that shows boards and devices, once it has them.
+/// A page that shows all sections, once it has them.
 fn open_page(server: &Server) -> Stream {
     let connection = Connection::open(server.address()).expect("it listens");
-    let mut page =
-        Stream::open(connection, &Request::get("/page/events?show=boards,devices")).expect("a stream");
+    let mut page = Stream::open(connection, &Request::get("/page/events?show=boards,devices,services&keys="))
+        .expect("a stream");
     while !page.message().expect("it goes on").expect("it goes on").starts_with(b"event: boards") {}
     page
 }
@@ -129,6 +129,7 @@ fn ten_open_pages_take_little_memory() {
     let pages: Vec<Stream> = (0..10).map(|_| open_page(&server)).collect();
     let each = private().expect("as before").saturating_sub(before) / 10;
     drop(pages);
+    println!("{each} bytes for each page");
     assert!(each < 100_000, "{each} bytes for each page");
 }
 
@@ -477,4 +478,23 @@ fn a_failed_device_shows_its_reason_and_no_level() {
     assert_eq!(browser.value("document.activeElement.innerText"), json!("Try again"));
     assert_eq!(browser.value(&format!("Boolean({switch})")), json!(false), "there is no level");
     assert_eq!(browser.errors, [""; 0]);
+}
+
+#[test]
+fn a_program_that_failed_is_red_although_its_state_is_known() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = board(&["--name=kitchen"]);
+    hall(&server, &["blinds"]);
+    let report = json!({"state": "off", "direction": "output", "line": "/bin/blinds", "wanted": "on", "error": "no motor"});
+    put(&server, "devices/hall/blinds/info", &report.to_string());
+    put(&server, "solder/trouble/hall/render site.conf", "the check fails");
+    browser.open(&url(&server, ""));
+    browser.until(
+        "/Failed: no motor.*Try again/s.test(document.querySelector('[data-look=failed]')?.innerText)",
+    );
+    browser.open(&url(&server, "boards"));
+    browser.until("/1 task failed.*On hall: the check fails/s.test(document.body.innerText)");
+    let status =
+        Command::new(binary()).args(["status", "--endpoints", &server.address().to_string()]).output();
+    assert!(String::from_utf8_lossy(&status.expect("it runs").stdout).contains("hall/blinds  no motor"));
 }

@@ -209,3 +209,19 @@ fn a_code_has_rows_of_modules() {
     assert!(rows.len() >= 21 && rows.iter().all(is_row), "{code}");
     assert!(rows[0].as_str().unwrap().starts_with("11111110"), "a corner that cameras look for: {code}");
 }
+
+#[test]
+fn a_key_has_a_time_unless_it_is_older_than_the_process() {
+    let mut server = board(&["--name=kitchen"]);
+    let age = |server: &Server| {
+        Page::open(server, "").get(&format!("/page/key?key={}", hex("heating")))["age"].clone()
+    };
+    // The first look notes where the store is, as the first tick does.
+    put(&server, "heating", "20");
+    age(&server);
+    put(&server, "heating", "21");
+    assert!(age(&server).is_u64());
+    assert!(server.terminate().success());
+    server.start();
+    assert_eq!(age(&server), Value::Null);
+}

@@ -5,6 +5,7 @@
 //!   event: boards     {"cluster":{..},"ids":["8e9e..",..],"changed":[{"id":"8e9e..",..}]}
 //!   event: devices    {"all":true,"items":[..]}          all of them; without `all`, changes. After one with `more`, the next goes on
 //!   event: services   the same
+//!   event: troubles   [{"host":"hall","why":".."}]       with boards: files and mirrors that fail
 //!   event: denied     {"show":"devices","why":".."}
 //!   event: keys       {}                                 something below the prefix has changed: the page reads it again
 //!   event: alive      {}                                 while nothing else happens
@@ -28,6 +29,7 @@ use crate::{api::rest::devices::Readable, device::Changed, devices::Follower};
 use super::{
     Api, Caller, Exchange, Fault, Head, Refusal, below, bytes_of,
     overview::{
+        self,
         boards::{self, Seen},
         live,
     },
@@ -88,6 +90,8 @@ struct Live<'a, 'x> {
     devices: Option<(Follower, Readable)>,
     /// What the page has of the boards. `None`: it shows none.
     boards: Option<Rc<Seen>>,
+    /// The same for troubles.
+    troubles: Option<Value>,
     asking: Option<Job<()>>,
     look_at: Instant,
     told_at: Instant,
@@ -124,6 +128,7 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
         #[cfg(feature = "gpio")]
         devices: None,
         boards: shown.contains(&"boards").then(Rc::default),
+        troubles: overview::may_see_troubles(api, caller).await.then_some(Value::Null),
         asking: None,
         look_at: now,
         told_at: now,
@@ -317,6 +322,12 @@ impl Live<'_, '_> {
         self.look_at = Instant::now() + LOOK_EVERY;
         if self.asking.is_none() {
             self.asking = self.api.overview.ask_others(self.api);
+        }
+        if self.troubles.is_some() {
+            let troubles = overview::troubles(self.api).await?;
+            if self.troubles.replace(troubles.clone()).as_ref() != Some(&troubles) {
+                self.send("troubles", &troubles).await?;
+            }
         }
         let seen = boards::all(self.api).await?;
         let known = self.boards.replace(seen.clone()).unwrap_or_default();

@@ -101,6 +101,10 @@ mod tests {
             }
         }
         let packed = FILES.iter().map(|file| file.bytes.len()).sum::<usize>();
-        assert!(packed < 33_000, "{packed} bytes");
+        assert!(packed < 30 << 10, "{packed} bytes");
+        // gzip ends with the size of what it holds.
+        let size = |file: &File| u32::from_le_bytes(*file.bytes.last_chunk().expect("a trailer"));
+        let unpacked = FILES.iter().map(size).sum::<u32>();
+        assert!(unpacked < 100_000, "{unpacked} bytes");
     }
 }

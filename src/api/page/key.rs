@@ -30,15 +30,17 @@ async fn at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<RevReco
     Ok(slice.rows.iter().next().map(RevRecord::from))
 }
 
-/// The value as text, if it is one that the page can show whole.
-fn value(row: &Record<'_>) -> Value {
+/// The value as text, if it is one that the page can show whole. Its age is in seconds: a browser has a better clock than a board.
+fn value(api: &Api, row: &Record<'_>) -> Value {
     let whole =
         str::from_utf8(row.value).ok().filter(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0'));
     let beginning = &row.value[..row.value.len().min(256)];
-    match whole {
-        Some(text) => json!({ "value": text, "canEdit": true }),
-        None => json!({ "value": text(beginning), "canEdit": false }),
-    }
+    json!({
+        "value": whole.map_or_else(|| json!(text(beginning)), |whole| json!(whole)),
+        "canEdit": whole.is_some(),
+        "revision": row.rev.main.0,
+        "age": api.member.age_of(row.rev.main).map(|age| age.as_secs()),
+    })
 }
 
 pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
@@ -52,11 +54,10 @@ pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>)
     let Some(row) = at(api, &key, Revision(0)).await? else {
         return send(exchange, &json!({ "key": hex(&key), "text": text(&key), "isGone": true })).await;
     };
-    let mut answer = value(&row.as_record());
+    let mut answer = value(api, &row.as_record());
     answer["key"] = json!(hex(&key));
     answer["text"] = json!(text(&key));
     answer["size"] = json!(words::size(row.value.len() as u64));
-    answer["revision"] = json!(row.rev.main.0);
     answer["version"] = json!(row.version);
     if !row.lease.is_none() {
         answer["lease"] = json!(lease(api, row.lease).await);
@@ -91,9 +92,7 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
         let found = if before > 1 { at(api, &key, Revision(before - 1)).await } else { Ok(None) };
         match found {
             Ok(Some(row)) => {
-                let mut version = value(&row.as_record());
-                version["revision"] = json!(row.rev.main.0);
-                versions.push(version);
+                versions.push(value(api, &row.as_record()));
                 before = row.rev.main.0;
             }
             Ok(None) => {

@@ -20,7 +20,8 @@ pub(crate) fn pack() -> io::Result<()> {
         let path = entry?.path();
         let name = path.file_name().expect("a file").to_string_lossy().into_owned();
         let text = match &*name {
-            "main.js" => std::mem::take(&mut script),
+            "main.js" => compact_script(&script),
+            name if name.ends_with(".css") => compact_style(&fs::read_to_string(&path)?),
             name if name.ends_with(".js") => {
                 assert!(joined.iter().any(|one| one == name), "{PAGE}/{name} is imported by nothing");
                 continue;
@@ -54,4 +55,41 @@ fn join(name: &str, script: &mut String, joined: &mut Vec<String>) -> io::Result
         }
     }
     Ok(())
+}
+
+/// Removes the blanks that separate nothing. Those in strings, templates and regular expressions stay, and so do the line ends.
+fn compact_script(script: &str) -> String {
+    let is_word = |letter: char| letter.is_alphanumeric() || "_$".contains(letter);
+    // What ends each construct that is open, the innermost last.
+    let (mut compact, mut ends) = (String::new(), Vec::new());
+    let mut letters = script.chars().peekable();
+    while let Some(letter) = letters.next() {
+        let (before, after) =
+            (compact.chars().next_back().unwrap_or('\n'), letters.peek().copied().unwrap_or('\n'));
+        compact.push(letter);
+        match (ends.last().copied(), letter) {
+            (_, '\\') => compact.extend(letters.next()),
+            (Some(end), _) if letter == end => drop(ends.pop()),
+            (Some('`'), '{') if before == '$' => ends.push('}'),
+            (Some('/'), '[') => ends.push(']'),
+            (Some(end), _) if end != '}' => {}
+            (_, '"' | '\'' | '`') => ends.push(letter),
+            (_, '/') if "(=,!&|?:".contains(before) => ends.push(letter),
+            (_, '{') => ends.push('}'),
+            (_, ' ') if before != after && !(is_word(before) && is_word(after)) => drop(compact.pop()),
+            _ => {}
+        }
+    }
+    assert!(
+        ends.is_empty(),
+        "a script of {PAGE} leaves {ends:?} open: a comment must have a line of its own"
+    );
+    compact
+}
+
+/// Removes comments, each of which has a line of its own, and blanks.
+fn compact_style(style: &str) -> String {
+    let rules: String = style.lines().map(str::trim).filter(|line| !line.starts_with("/*")).collect();
+    let shorter = [(" {", "{"), ("{ ", "{"), (": ", ":"), (", ", ","), ("; ", ";"), (";}", "}")];
+    shorter.iter().fold(rules, |rules, (long, short)| rules.replace(long, short))
 }

@@ -24,6 +24,7 @@ export function addBoard() {
   const window = openWindow("Add a board", "Install Solder on the new board first.", answer());
   fill(window, async () => {
     const { url } = await post("v3/cluster/invite", { TTL: DAY_S, uses: 1 });
+    const { rows } = await post("qr", { text: url });
     const news = make("p", { role: "status" }, "Waiting for the new board…");
     const look = setInterval(() => {
       const joined = allBoards().filter(({ id, name }) => !before.has(id) && name);
@@ -32,6 +33,7 @@ export function addBoard() {
     }, 500);
     return [
       make("ol", { class: "steps" }, make("li", {}, make("h3", {}, "Run this on the new board"), copied("sudo solder join")), make("li", {}, make("h3", {}, "Paste this address when it asks"), copied(url))),
+      make("details", {}, make("summary", {}, "The address as a QR code"), code(rows)),
       make("p", { class: "about" }, "Valid for 24 hours, for one board. Keep it secret: a board that has it can read everything."),
       news,
     ];
@@ -42,7 +44,7 @@ export function addBoard() {
 function code(rows) {
   const size = rows.length;
   const path = rows.flatMap((row, y) => [...row].map((module, x) => (module === "1" ? `M${x} ${y}h1v1h-1z` : ""))).join("");
-  const svg = draw("svg", { class: "code", viewBox: `-4 -4 ${size + 8} ${size + 8}`, role: "img", "aria-label": "QR code with the address of this page and a secret" });
+  const svg = draw("svg", { class: "code", viewBox: `-4 -4 ${size + 8} ${size + 8}`, role: "img", "aria-label": "QR code of the address" });
   svg.append(draw("path", { d: `M-4-4h${size + 8}v${size + 8}h-${size + 8}z`, fill: "#fff" }), draw("path", { d: path, fill: "#000" }));
   return svg;
 }
@@ -82,7 +84,7 @@ export function addPhone() {
     error,
     make("button", { class: "main" }, "Show the code"),
   );
-  openWindow("Add a phone or tablet", "", form);
+  return openWindow("Add a phone or tablet", "", form);
 }
 
 const rightsOf = ({ read_only: reads, prefix, TTL: ttl }) => {
@@ -97,6 +99,7 @@ function accessRow(access, changed) {
     if (!button.dataset.sure) {
       button.dataset.sure = "yes";
       button.textContent = "End for good";
+      button.setAttribute("aria-label", `End for good: ${access.name}`);
       return;
     }
     try {
@@ -117,7 +120,7 @@ function accessRow(access, changed) {
 export function accesses() {
   const keep = keeper();
   const [list, count] = [make("ul", { class: "lines" }), make("p", { class: "about" }, "")];
-  const phones = make("section", {}, make("header", {}, make("h2", {}, "Phones and laptops"), make("button", { onclick: () => addPhone() }, icon("phone"), "Add")), list, count);
+  const phones = make("section", {}, make("header", {}, make("h2", {}, "Phones and laptops"), make("button", { onclick: () => addPhone().addEventListener("close", read) }, icon("phone"), "Add")), list, count);
   const text = () => (allBoards().length === 1 ? "One board has no copy elsewhere. Keep one on your computer." : "The boards keep copies for each other. A backup also helps against a mistake or a fire.");
   const about = make("p", {}, text());
   const download = make("a", { class: "button", href: "/page/backup", download: "" }, icon("save"), "Download a backup");
@@ -125,11 +128,10 @@ export function accesses() {
   const element = make("div", { class: "halves", hidden: true }, phones, make("section", {}, make("header", {}, make("h2", {}, "Backup")), about, make("p", { class: "buttons" }, download), advice));
   const read = async () => {
     if (house.lostAt || hello.limits.prefix || hello.limits.readOnly) return (element.hidden = true);
-    const { accesses: known = [] } = await post("v3/cluster/access/list", {}).catch(() => ({}));
+    const { accesses: known = [], message } = await post("v3/cluster/access/list", {}).catch((refused) => refused);
     element.hidden = false;
     arrange(list, known.map((access) => keep(access.name, access, () => accessRow(access, read))));
-    count.textContent = known.length ? "" : "None yet. So far this page opens only on the board itself.";
-    return known;
+    count.textContent = message ? capital(message) : known.length ? "" : "None yet. So far this page opens only on the board itself.";
   };
   let isRead = false;
   return {

@@ -77,7 +77,7 @@ function boardRow(board) {
   const then = waiting.length > 0 && `, and then ${list(waiting.map(({ name, wanted }) => `${name} goes ${wanted.level}`))}`;
   const advice = make("p", { class: "todo" }, "Is it plugged in, and in the same network? It catches up by itself", then, ".");
   const notes = (board.notes || []).map((note) => make("p", { class: "todo" }, ...sentence(capital(note))));
-  const brief = make("span", { class: "since" }, isGood ? capital(board.card || board.written || "") : "");
+  const brief = make("span", { class: "since" }, isGood ? capital(board.card || (board.written ? `wrote ${board.written}` : "")) : "");
   const open = make("button", { class: "words who", "data-id": board.id, "aria-haspopup": "dialog", onclick: () => boardWindow(board) }, make("span", { class: "name" }, capital(board.name)), make("span", { class: "since" }, state), brief);
   return make("li", { class: "board", "data-state": board.state }, open, ...notes, !isGood && advice);
 }
@@ -121,7 +121,8 @@ export const boards = {
     const news = [boardNews(), majority(), house.lostAt, canAdd, all.length];
     const top = this.keep("lead", news, () => lead(...boardNews(), ...there([seats(), canAdd && add()])));
     const cut = house.cluster.demo;
-    const notes = house.cluster.notes.map((note, place) => this.keep(`note ${place}`, note, () => make("p", { class: "note" }, ...sentence(capital(note)))));
+    const troubles = house.troubles.map(({ host, why }) => `On ${host}: ${why}`);
+    const notes = [...house.cluster.notes, ...troubles].map((note, place) => this.keep(`note ${place}`, note, () => make("p", { class: "note" }, ...sentence(capital(note)))));
     arrange(this.lead, there([top, ...notes, typeof cut === "string" && this.keep("demo", [cut, all.map(({ name }) => name)], demo)]));
     const matches = this.filter.matcher();
     const found = all.filter(({ name }) => matches(name));

@@ -34,7 +34,7 @@ function sinceLine(device) {
   const { wanted, reason, since, board, isKnown } = device;
   const word = stateWord(device);
   const at = since && when(since);
-  if (device.health === "failed") return `Failed${at ? ` at ${at}` : ""}: ${reason}`;
+  if (device.health === "failed") return `${isKnown ? `${word}. Failed` : `Failed${at ? ` at ${at}` : ""}`}: ${reason}`;
   if (waits(device) && isOld(device)) return `${isKnown ? `${word}${at ? ` since ${at}` : ""}. ` : ""}Goes ${wanted.level} when ${board} is back`;
   if (wanted && !isBusy(device)) return `${word}. Goes ${wanted.level}: ${wanted.why}`;
   if (isOld(device) && device.kind === "sensor") return `Last known${at ? ` ${at}` : ""}`;

@@ -1,7 +1,7 @@
 // Home: favourites as large tiles, and the rooms with all that is in them.
 
 import { addBoard, addPhone } from "./access.js";
-import { arrange, byText, icon, keeper, lead, make, openWindow, sentence, tellDone, there } from "./dom.js";
+import { arrange, byText, copied, icon, keeper, lead, make, openWindow, sentence, tellDone, there } from "./dom.js";
 import { lookOf, now, row, said, tile } from "./device.js";
 import { allBoards, house } from "./house.js";
 import { pastOf } from "./past.js";
@@ -115,9 +115,10 @@ function firstSteps() {
       { class: "steps" },
       step(
         "Connect a lamp",
-        "For a first try without wires, let this page switch the board’s own LED. Write this into `/etc/solder/solder.toml`:",
-        make("pre", {}, '[devices.led]\nled = "ACT"'),
-        make("p", { class: "about" }, ...sentence("Then run `sudo systemctl restart solder`. The lamp appears here by itself. On a computer, `solder demo` shows a whole house.")),
+        "For a first try without wires, let this page switch the board’s own LED. Paste this on the board:",
+        // Pasted twice, it must not break the file.
+        copied(`f=/etc/solder/solder.toml\nsudo grep -q '^.devices.led]' $f || printf '\\n[devices.led]\\nled = "ACT"\\n' | sudo tee -a $f; sudo systemctl restart solder`),
+        make("p", { class: "about" }, ...sentence("The lamp appears here by itself. On a computer, `solder demo` shows a whole house.")),
       ),
       step("Open this page on a phone", "Scan a code with its camera. It works once.", make("button", { onclick: addPhone }, icon("phone"), "Show the code")),
       allBoards().length < 3 && step("Add two boards", "With three, the house goes on when one of them fails.", make("button", { onclick: addBoard }, icon("plus"), "Add a board")),

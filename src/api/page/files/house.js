@@ -13,6 +13,8 @@ export const house = {
   lines: new Map(),
   /** By service, then by board. */
   services: new Map(),
+  /** Files and mirrors that fail, each with its host and its reason. */
+  troubles: [],
   /** Since when the board of this page does not answer. */
   lostAt: null,
   /** Sections that this access may not see, with the reasons. */
@@ -55,6 +57,10 @@ const HEARD = {
     }
   },
 
+  troubles(all) {
+    house.troubles = all;
+  },
+
   denied({ show, why }) {
     house.denied[show] = why;
   },
@@ -71,6 +77,8 @@ export function learn(name, data) {
 function viewOf(id, board, key, device) {
   const { name, room, picture, favourite } = device.label || {};
   const number = parseFloat(device.state);
+  // A program that has failed leaves the state known. Its error is then why the wanted level is not reached.
+  const isStuck = device.health === "healthy" && device.reason && device.reason === device.wanted?.why;
   return {
     reason: "",
     unit: "",
@@ -80,6 +88,7 @@ function viewOf(id, board, key, device) {
     id,
     board,
     key,
+    health: isStuck ? "failed" : device.health,
     name: name || capital(key),
     room: room || capital(board),
     picture: picture || "",

@@ -2,7 +2,7 @@
 
 import { draw, make, sentence, set, tellDone, there } from "./dom.js";
 import { digits, get, hello, post } from "./server.js";
-import { capital } from "./words.js";
+import { capital, when } from "./words.js";
 
 const decoder = new TextDecoder();
 export const textOf = (hex) => decoder.decode(Uint8Array.from(hex.match(/../g) || [], (pair) => parseInt(pair, 16)));
@@ -19,6 +19,9 @@ function pretty(value) {
     return value;
   }
 }
+
+/** Empty if the board did not see the change happen. */
+const timeOf = ({ age }) => (age === null ? "" : when(new Date(Date.now() - age * 1000)));
 
 const isNumber = (value) => value.trim() !== "" && Number.isFinite(Number(value));
 
@@ -60,7 +63,7 @@ export function keyView(id, { isNew = false, deleted = 0 }, done) {
     remove.hidden = Boolean(shown.isGone || hello.limits.readOnly);
     reload.hidden = true;
     const cut = !shown.canEdit && !shown.isGone && "only the beginning is shown, because it is long or no text";
-    const facts = shown.isGone ? ["this key was deleted"] : [shown.size, `revision ${shown.revision}`, shown.version > 1 && `changed ${shown.version - 1} times`, cut, shown.lease];
+    const facts = shown.isGone ? ["this key was deleted"] : [timeOf(shown) && `written ${timeOf(shown)}`, shown.size, `revision ${shown.revision}`, shown.version > 1 && `changed ${shown.version - 1} times`, cut, shown.lease];
     about.textContent = capital(there(facts).join(" · "));
     before = shown.isGone ? deleted : shown.revision;
     known.length = 0;
@@ -96,7 +99,7 @@ export function keyView(id, { isNew = false, deleted = 0 }, done) {
       for (const version of answer.versions) {
         const restore = () => change(version.value, `Brought back ${textOf(id)}`);
         const back = version.canEdit && !hello.limits.readOnly && make("button", { "aria-label": `Bring back revision ${version.revision}`, onclick: restore }, "Bring back");
-        versions.append(make("li", {}, make("span", { class: "about" }, `revision ${version.revision}`), make("code", {}, version.value), back));
+        versions.append(make("li", {}, make("span", { class: "about" }, timeOf(version) || `revision ${version.revision}`), make("code", {}, version.value), back));
         known.push(version.value);
       }
       older.hidden = Boolean(answer.end);
@@ -124,7 +127,7 @@ export function keyView(id, { isNew = false, deleted = 0 }, done) {
   return { element, check, id: isNew ? "" : id };
 }
 
-/** The values of a key that holds numbers, the newest at the right. There is no time for each, so they stand side by side. */
+/** The values of a key that holds numbers, the newest at the right. Not all have a time, so they stand side by side. */
 function numberSteps(numbers) {
   const [low, high] = [Math.min(...numbers), Math.max(...numbers)];
   const y = (value) => (40 - ((value - low) / (high - low || 1)) * 40).toFixed(1);

@@ -2,11 +2,11 @@
 
 import { boards } from "./boards.js";
 import { onChange } from "./device.js";
-import { arrange, icon, make, sentence, set, there } from "./dom.js";
+import { icon, make, sentence, set, there } from "./dom.js";
 import { home } from "./home.js";
 import { allBoards, house, isUp, learn, majority } from "./house.js";
 import { keys } from "./keys.js";
-import { find, prepare } from "./onward.js";
+import { find, pages, prepare } from "./onward.js";
 import { onArrival } from "./past.js";
 import { hello, listen, post, stop } from "./server.js";
 import { services } from "./services.js";
@@ -51,15 +51,19 @@ function statusParts() {
   if (failed.length) parts.push(["bad", `${failed.length > 3 ? `${failed.length} devices` : list(failed)} failed`, "home"]);
   const down = [...house.services.values()].filter((instances) => !isUp(instances)).length;
   if (down && spare >= 0) parts.push(["bad", `${down} service${down === 1 ? "" : "s"} down`, "services"]);
+  const tasks = house.troubles.length;
+  if (tasks) parts.push(["bad", `${tasks} task${tasks === 1 ? "" : "s"} failed`, "boards"]);
   const more = spare > 0 ? `${inWords(spare)} more may fail` : "no more may fail";
   if (away.length && spare >= 0) parts.push(["warn", `${list(away)} ${away.length === 1 ? "is" : "are"} off, ${more}`, "boards"]);
   const troubled = all.filter(({ state }) => state === "warning").map(({ name }) => capital(name));
   if (troubled.length) parts.push(["warn", `${list(troubled)} ${troubled.length === 1 ? "needs" : "need"} attention`, "boards"]);
-  const good = spare === 1 ? "one may fail" : `${inWords(spare)} may fail`;
+  const good = `${spare ? inWords(spare) : "none"} may fail`;
   if (all.length === 1) parts.push(["warn", "1 board, without a copy", "boards"]);
   else if (!away.length && !troubled.length && spare >= 0) parts.push(["good", `${all.length} boards good, ${good}`, "boards"]);
   return parts;
 }
+
+const alarm = (title, text, more) => make("section", { class: "notice bad", role: "alert" }, make("div", {}, make("h2", {}, title), make("p", {}, text), more));
 
 /** What stops more than one device: said once, large, with what to do. */
 function news() {
@@ -70,22 +74,17 @@ function news() {
       const link = make("a", { class: "onward", href: onward.url }, make("span", {}, `${name} is off.`), make("strong", {}, `Continue on ${onward.board}`), icon("next"));
       return make("section", { class: "notice", role: "alert" }, link, make("p", { class: "about" }, `Below is what was known at ${since}. This page keeps trying.`));
     }
-    return make(
-      "section",
-      { class: "notice bad", role: "alert" },
-      make("div", {}, make("h2", {}, `${name} does not answer`), make("p", {}, `Below is what was known at ${since}. Is this device in the network of the house? This page keeps trying.`)),
-    );
+    // A browser cannot ask a board whose certificate it does not trust yet, but it can go there.
+    const tries = pages.map(({ board, url }) => make("a", { class: "button", href: url, target: "_blank" }, `Try ${board}`));
+    const text = `Below is what was known at ${since}. Is this device in the network of the house? This page keeps trying.`;
+    return alarm(`${name} does not answer`, text, tries.length > 0 && make("p", { class: "buttons" }, tries));
   }
   const all = allBoards();
   const { spare } = majority();
   if (all.length < 2 || spare >= 0) return null;
   const away = all.filter(({ state }) => state === "away").map(({ name }) => capital(name));
   const missing = -spare === away.length ? list(away) : `${inWords(-spare)} of them: ${away.slice(0, -1).join(", ")} or ${away[away.length - 1]}`;
-  return make(
-    "section",
-    { class: "notice bad", role: "alert" },
-    make("div", {}, make("h2", {}, `${away.length} of ${all.length} boards are off. ${capital(hello.board)}’s lamps still work`), make("p", {}, `Switch on ${missing}, and the whole house works again. Nothing is lost.`)),
-  );
+  return alarm(`${away.length} of ${all.length} boards are off. ${capital(hello.board)}’s lamps still work`, `Switch on ${missing}, and the whole house works again. Nothing is lost.`);
 }
 
 let shownStatus = "";
@@ -159,11 +158,11 @@ function hear(name, data) {
     return drawSoon();
   }
   [heardAt, house.lostAt, onward] = [new Date(), null, null];
-  if (name === "hello" && hello.limits.access) prepare();
   if (name === "keys" && section.changed) section.changed();
   // The last of what a new page gets.
   isReady = isReady || name === "boards";
   learn(name, data);
+  if (isReady && hello.limits.access) prepare(allBoards());
   drawSoon();
 }
 
@@ -181,7 +180,7 @@ function enter(why, look = "error") {
     };
     return make("form", { onsubmit: submit }, ...fields, make("button", { class: "main" }, text));
   };
-  const step = make("p", {}, ...sentence("Run `solder access new phone` on a board, or open *Boards* on a phone that is connected, and scan the code with the camera of this device.".replace(/\*/g, "")));
+  const step = make("p", {}, ...sentence("Run `solder access new phone` on a board, or open Boards on a phone that is connected, and scan the code with the camera of this device."));
   const byCode = form(() => ({ code: code.value.trim().replace(/^.*#/, "") }), "Connect", make("label", { for: "code" }, "Or type the code"), code);
   const byName = form(() => ({ user: user.value.trim(), password: password.value }), "Sign in", make("label", { for: "user" }, "Name"), user, make("label", { for: "password" }, "Password"), password);
   const users = make("details", {}, make("summary", {}, "Sign in with a name and a password"), byName);
@@ -206,7 +205,6 @@ window.addEventListener("hashchange", () => {
   scrollTo(0, 0);
 });
 
-for (const width of ["44rem", "60rem"]) matchMedia(`(min-width: ${width})`).addEventListener("change", drawSoon);
 window.addEventListener("resize", drawSoon);
 
 document.querySelector(".skip").addEventListener("click", (event) => {

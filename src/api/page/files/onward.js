@@ -5,14 +5,15 @@ import { get } from "./server.js";
 /** Boards forget their codes after a day. */
 const FETCHED_FOR_MS = 12 * 3600000;
 
-let pages = [];
-let fetchedAt = 0;
+export let pages = [];
+let [fetchedAt, fetchedFor] = [0, ""];
 
-/** Fetches new codes, if that is due. */
-export async function prepare() {
-  if (Date.now() - fetchedAt < FETCHED_FOR_MS) return;
-  fetchedAt = Date.now();
-  pages = (await get("onward").catch(() => ({ pages: [] }))).pages;
+/** Fetches new codes when they are old, and when other boards are on than before: a board forgets its codes at a restart. */
+export async function prepare(boards) {
+  const on = boards.filter(({ state }) => state !== "away").map(({ id }) => id).join();
+  if (on === fetchedFor && Date.now() - fetchedAt < FETCHED_FOR_MS) return;
+  [fetchedAt, fetchedFor] = [Date.now(), on];
+  pages = (await get("onward").catch(() => ({ pages }))).pages;
 }
 
 /** The first page whose board answers now. A browser that does not trust its certificate cannot tell, and gets none. */

@@ -1,8 +1,6 @@
 // What people read: times, lists and numbers as words.
 
-const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
-
-export const capital = capitalized;
+export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 export const list = (names) => (names.length < 2 ? names.join() : `${names.slice(0, -1).join(", ")} and ${names[names.length - 1]}`);
 
 const NUMBERS = ["no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine"];
