@@ -1,0 +1,53 @@
+#!/usr/bin/env bash
+# The program of the armhf package on an emulated Raspberry Pi Zero: 100 000 keys, then power cuts while a client writes.
+# Usage: [ZERO_MB=136] [CUTS=20] tests/zero.sh PACKAGE.deb LIBC6_ARMEL.deb
+#
+# Debian has no C library for ARMv6 with hardware floating point. That of armel stands in: only its functions with floating-point
+# arguments differ. The board is zero-board, beside this repository. It keeps the program's 9 MB in memory, and does not boot with 128 MB.
+set -euo pipefail
+board=$(dirname "$0")/../../shared/tools/zero-board work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+export ZERO_CARD=$work/card.img
+dpkg-deb -x "${1:?the package}" "$work/package"
+dpkg-deb -x "${2:?libc6 for armel}" "$work/libc"
+mkdir -p "$work/card/load"
+cp -a "$work/libc/lib/arm-linux-gnueabi" "$work/card/lib"
+ln -s ld-linux.so.3 "$work/card/lib/ld-linux-armhf.so.3"
+python3 - "$work/card/load" <<'END'
+import base64, json, sys
+text = lambda words: base64.b64encode(words.encode()).decode()
+for part in range(800):
+    puts = [{"request_put": {"key": text(f"many/{part}/{key}"), "value": text("x" * 32)}} for key in range(125)]
+    json.dump({"success": puts}, open(f"{sys.argv[1]}/{part}", "w"))
+END
+truncate -s 256M "$ZERO_CARD"
+mkfs.ext4 -q -d "$work/card" "$ZERO_CARD"
+
+# shellcheck disable=SC2016 # for the board's shell
+start='ln -s /card/lib /lib; url=http://127.0.0.1:2379
+/solder serve --board rpi-zero-w --no-mdns --data-dir /card/data >/tmp/log 2>&1 & server=$!
+until wget -q -O /dev/null $url/readyz 2>/dev/null; do kill -0 $server || { cat /tmp/log; exit 1; }; sleep 1; done'
+
+# On a busy host the whole emulated board can stand still, its own `sleep` included. That is one more power cut.
+on_board() {
+    for _ in {1..8}; do
+        "$board" "$work/package/usr/bin/solder" "$start; $1" 75 && return
+        echo 'the board was not done in time, and is started again' >&2
+    done
+    return 1
+}
+
+# shellcheck disable=SC2016
+on_board 'for part in $(find /card/load -type f); do wget -q -O /dev/null --post-file $part $url/v3/kv/txn && rm $part || exit 1; done
+    grep -h -e MemTotal -e RssAnon /proc/meminfo /proc/$server/status; kill $server; wait $server'
+for cut in $(seq "${CUTS:-20}"); do
+    # The board stops without a sync while the client goes on.
+    on_board "for n in \$(seq 1000); do
+            wget -q -O /dev/null --post-data '{\"key\":\"'\$(printf cut/$cut/\$n | base64)'\"}' \$url/v3/kv/put && echo cut/$cut/\$n
+            [ \$n -ne $((5 + RANDOM % 20)) ] || { usleep $((RANDOM * 6)); echo ENDED 0; poweroff -n -f; } &
+        done" | grep '^cut/' >>"$work/acknowledged"
+done
+on_board '/solder get --prefix cut/ --keys-only; /solder get --prefix many/ --count-only -w fields --command-timeout 5m' >"$work/found"
+lost=$(grep -cvxFf "$work/found" "$work/acknowledged" || true)
+echo "${CUTS:-20} power cuts: $(wc -l <"$work/acknowledged") writes were acknowledged, $lost are lost; $(grep Count "$work/found")"
+[ "$lost" -eq 0 ] && grep -q '"Count" : 100000' "$work/found"
