@@ -76,6 +76,7 @@ fn templates_read_keys_and_services_and_quote_them() {
     for (key, value) in [
         ("a/x", "1"),
         ("a/y", r#"{"port":80}"#),
+        ("piped", "\u{feff} 8080\r\n"),
         ("odd", "it's \"so\"\n#2"),
         ("services/web/hall", r#"{"addresses":["fd00::2"],"port":81,"tags":["v2"]}"#),
         ("services/web/kitchen", "10.0.0.1:80"),
@@ -91,6 +92,11 @@ fn templates_read_keys_and_services_and_quote_them() {
             "{{ get('no', 1) }}{{ get('no', default=2) }}{{ get('no') | default(3) }}{{ 4 if get('no') is not defined }}",
             "1234",
         ),
+        (
+            "{{ get('piped') | int }} {{ get('piped') | int(80) }} {{ get('piped') | float }}",
+            "8080 8080 8080.0",
+        ),
+        ("{{ 'nan' | int(7) }} {{ 'ff' | int(base=16) }} {{ 2.5 | int }}", "7 255 2"),
         ("{{ 'never' if 'False' | bool }}", ""),
         ("{{ [1] | tojson(indent=2) }}", "[\n  1\n]"),
         (
@@ -133,6 +139,9 @@ fn templates_read_keys_and_services_and_quote_them() {
     }
     for (template, why) in [
         ("\n{% if %}", "in.j2: line 2 (`{% if %}`): syntax error"),
+        ("{{ '21,5' | float }}", "\"21,5\" is no number"),
+        ("{{ 'inf' | int }}", "\"inf\" is no number"),
+        ("{{ (get('a/y') | json).port }}", "use `from_json`"),
         ("{{ json(get('odd')) }}", "the value is no JSON"),
         ("{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}", "too many steps"),
     ] {

@@ -6,9 +6,10 @@
 //!        +------------- a key that was read changes, or the template does ------------------------+
 //! ```
 //!
-//! `template` makes the text from what `reader` reads, with the filters of `quote`. `file` replaces the file, and runs commands by `shell`.
+//! `template` makes the text from what `reader` reads, with `filters` and `quote`. `file` replaces the file, and runs commands by `shell`.
 
 mod file;
+mod filters;
 mod quote;
 mod reader;
 mod shell;

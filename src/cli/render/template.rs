@@ -1,4 +1,4 @@
-//! The template language: Jinja, with functions that read keys and filters that quote.
+//! The template language: Jinja, with functions that read keys.
 
 use std::{
     fmt, fs, io, mem,
@@ -9,12 +9,12 @@ use std::{
 use minijinja::{
     AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value,
     syntax::SyntaxConfig,
-    value::{Enumerator, Kwargs, Object, Serde, ValueKind},
+    value::{Enumerator, Kwargs, Object, Serde},
 };
 use serde_json::json;
 
 use super::{
-    quote,
+    filters::{self, defined, wrong},
     reader::{Reader, Reads},
 };
 use crate::{
@@ -89,18 +89,8 @@ fn run(source: &str, keys: &Keys) -> Result<Vec<u8>, Error> {
     jinja.add_function("get", move |key: &str, rest: &[Value], named: Kwargs| get.get(key, rest, &named));
     jinja.add_function("keys", move |prefix: &str| below.below(prefix).map(Value::from_pairs));
     jinja.add_function("services", move |name: &str, tag: Option<&str>| services.services(name, tag));
-    jinja.add_function("json", from_json);
     jinja.add_global("self", Value::from_object(Own(keys.clone())));
-    jinja.add_filter("from_json", from_json);
-    for name in ["json", "to_json", "tojson"] {
-        jinja.add_filter(name, to_json);
-    }
-    jinja.add_filter("yaml", |value: &Value, named: Kwargs| {
-        to_json(value, named).map(|json| quote::yaml(&json))
-    });
-    jinja.add_filter("shell", |value: &Value| defined(value).map(|value| quote::shell(&value.to_string())));
-    jinja.add_filter("ini", |value: &Value| defined(value).map(|value| quote::ini(&value.to_string())));
-    jinja.add_filter("bool", to_bool);
+    filters::add(&mut jinja);
     add_defaults(&mut jinja, keys);
     let mut output = Bounded(Vec::new());
     jinja.template_from_str(source)?.render_captured_to((), &mut output)?;
@@ -135,63 +125,21 @@ fn explain(error: &Error, source: &str, missing: &[String]) -> String {
         (kind, Some(detail)) => format!("{kind}: {detail}"),
         (kind, None) => kind.to_string(),
     };
-    let missing = match why.contains("undefined") && !missing.is_empty() {
-        true => format!(
+    let advice = match why.contains("undefined") {
+        true if !missing.is_empty() => format!(
             ": there is no key {}. Put it, or give a default: get('KEY', 'DEFAULT')",
             missing.join(", ")
         ),
-        false => String::new(),
+        true if source.replace(' ', "").contains("|json") => {
+            ": the filter `json` writes JSON. To read a value that is JSON, use `from_json`".to_owned()
+        }
+        _ => String::new(),
     };
     let line = error.line().and_then(|number| {
         let text: String = source.lines().nth(number.checked_sub(1)?)?.trim().chars().take(80).collect();
         Some(format!("line {number} (`{text}`): "))
     });
-    format!("{}{why}{missing}", line.unwrap_or_default())
-}
-
-fn wrong(why: String) -> Error {
-    Error::new(ErrorKind::InvalidOperation, why)
-}
-
-/// Refuses a value that is undefined or holds such a one, which would be written as nothing or as null.
-fn defined(value: &Value) -> Result<&Value, Error> {
-    /// As deep as JSON is read.
-    const DEPTH_MAX: usize = 128;
-    fn check(value: &Value, depth: usize) -> Result<(), Error> {
-        match value.kind() {
-            _ if depth > DEPTH_MAX => Err(wrong("a value is nested too deeply".to_owned())),
-            ValueKind::Undefined => Err(ErrorKind::UndefinedError.into()),
-            ValueKind::Seq => value.try_iter()?.try_for_each(|item| check(&item, depth + 1)),
-            ValueKind::Map => value.try_iter()?.try_for_each(|key| check(&value.get_item(&key)?, depth + 1)),
-            _ => Ok(()),
-        }
-    }
-    check(value, 0).map(|()| value)
-}
-
-fn from_json(text: &Value) -> Result<Value, Error> {
-    serde_json::from_str(defined(text)?.to_string().trim_start_matches('\u{feff}'))
-        .map_err(|error| wrong(format!("the value is no JSON: {error}")))
-}
-
-/// With `indent=`, each part has a line.
-fn to_json(value: &Value, named: Kwargs) -> Result<String, Error> {
-    let write = if named.get::<Option<usize>>("indent")?.is_some() {
-        serde_json::to_string_pretty
-    } else {
-        serde_json::to_string
-    };
-    named.assert_all_used()?;
-    write(defined(value)?).map_err(|error| wrong(format!("the value cannot be written as JSON: {error}")))
-}
-
-/// Values of keys are texts, and "false" is one that is not empty.
-fn to_bool(value: &Value) -> Result<bool, Error> {
-    let Some(text) = defined(value)?.as_str().filter(|text| !text.is_empty()) else {
-        return Ok(value.is_true());
-    };
-    input::switch(text)
-        .ok_or_else(|| wrong(format!("{text:?} is none of true, false, yes, no, on, off, 1, 0")))
+    format!("{}{why}{advice}", line.unwrap_or_default())
 }
 
 /// The reader, as the template's functions share it.
