@@ -98,6 +98,7 @@ fn a_board_loses_its_power_and_gets_it_back() {
             Ok(())
         }
     });
+    assert_eq!(first.until(patience, |client| client.get(b"thermostat/target")).rows[0].value, b"21.5");
     first.until(patience, |client| client.put(b"demo/cut-off", b"n3"));
     demo.until("n3 has lost its power");
     assert!(TcpStream::connect(endpoints[2]).is_err(), "it still serves");

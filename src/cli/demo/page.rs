@@ -1,4 +1,4 @@
-//! What the page of the demo needs: a button that switches a lamp on another board, and a key by which it cuts a board off.
+//! What the page of the demo needs: a button that switches a lamp on another board, example keys, and a key by which it cuts a board off.
 //!
 //! ```text
 //!   page --put demo/cut-off = n3--> members --range, now and then--> this process --SIGKILL--> n3
@@ -20,9 +20,19 @@ use crate::{
 /// The name of the member to cut off. Empty: none.
 const CUT_OFF: &str = "demo/cut-off";
 
+/// Keys to look at, each with its values from the oldest to the newest: a number with a plot, a text, and JSON.
+const EXAMPLES: [(&str, &[&str]); 3] = [
+    ("thermostat/target", &["21", "19", "21", "22", "17.5", "21.5"]),
+    ("thermostat/mode", &["away", "home"]),
+    ("thermostat/plan", &[r#"{"weekdays":{"06:00":21,"22:30":17.5},"weekend":{"08:00":21,"23:00":17.5}}"#]),
+];
+
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 
 const ANSWER: Duration = Duration::from_secs(1);
+
+/// Members that have just started still have to elect a leader.
+const FIRST_ANSWER: Duration = Duration::from_secs(30);
 
 /// The members that are not cut off.
 pub(super) fn client(urls: impl Iterator<Item = String>) -> Rc<Client> {
@@ -38,6 +48,20 @@ async fn put(client: &Client, key: String, value: &str) {
     }
 }
 
+/// With `--dir`, people may have changed the key the last time.
+async fn put_unless_there(client: &Client, key: &str, values: &[&str]) {
+    let request = RangeRequest { key: key.as_bytes().into(), ..RangeRequest::default() };
+    match client.range(&request).await {
+        Ok(found) if found.kvs.is_empty() => {
+            for value in values {
+                put(client, key.to_owned(), value).await;
+            }
+        }
+        Ok(_) => {}
+        Err(error) => log::warn!("the page of the demo may lack {key}: {error}"),
+    }
+}
+
 /// Lets the first board's button switch the lamp `lamp`, and the page show what it can cut off. It does not want anything yet.
 #[cfg_attr(not(feature = "gpio"), expect(unused_variables))]
 pub(super) async fn prepare(
@@ -46,16 +70,16 @@ pub(super) async fn prepare(
     boards: usize,
     can_cut_off: bool,
 ) -> Option<String> {
+    let client = Client::new(Options { command_timeout: FIRST_ANSWER, ..client.options().clone() });
     #[cfg(feature = "gpio")]
     {
         put(&client, format!("devices/{lamp}/wire/n1/button"), "toggle").await;
         for (key, label) in super::house::labels(boards) {
-            // With `--dir`, people may have given other names the last time.
-            let request = RangeRequest { key: key.as_bytes().into(), ..RangeRequest::default() };
-            if client.range(&request).await.is_ok_and(|found| found.kvs.is_empty()) {
-                put(&client, key, label).await;
-            }
+            put_unless_there(&client, &key, &[label]).await;
         }
+    }
+    for (key, values) in EXAMPLES {
+        put_unless_there(&client, key, values).await;
     }
     if can_cut_off {
         put(&client, CUT_OFF.to_owned(), "").await;

@@ -117,10 +117,11 @@ export const boards = {
   draw() {
     const all = allBoards();
     const add = () => make("button", { class: all.length === 1 && "main", "data-id": "add", onclick: addBoard }, icon("plus"), all.length === 1 ? "Add a second board" : "Add a board");
-    const canAdd = !house.lostAt && !hello.limits.readOnly && !hello.limits.prefix;
+    const cut = house.cluster.demo;
+    // The boards of a demo admit no others.
+    const canAdd = typeof cut !== "string" && !house.lostAt && !hello.limits.readOnly && !hello.limits.prefix;
     const news = [boardNews(), majority(), house.lostAt, canAdd, all.length];
     const top = this.keep("lead", news, () => lead(...boardNews(), ...there([seats(), canAdd && add()])));
-    const cut = house.cluster.demo;
     const troubles = house.troubles.map(({ host, why }) => `On ${host}: ${why}`);
     const notes = [...house.cluster.notes, ...troubles].map((note, place) => this.keep(`note ${place}`, note, () => make("p", { class: "note" }, ...sentence(capital(note)))));
     arrange(this.lead, there([top, ...notes, typeof cut === "string" && this.keep("demo", [cut, all.map(({ name }) => name)], demo)]));
