@@ -183,7 +183,9 @@ fn watchers_that_do_not_read_beside_clients_that_do() {
         0 => expect(ask(address, "GET /kv/l/1", &[])?, VALUE_BYTES),
         _ => expect(put(address, &format!("other/{number}"), value.as_bytes())?, 1),
     });
-    let changes = reader.reach(start + 5);
+    // The witness has made revisions, too.
+    let last = board.server.client().get(b"l/4").expect("a get").rows[0].modified;
+    let changes = reader.reach(last);
     assert_eq!(changes.len(), 5, "a watcher that reads gets all changes");
     board.finish(witness, "256 watchers of values of 1.4 MB do not read");
     drop(watchers);
