@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
-# The program of the armhf package on an emulated Raspberry Pi Zero: 100 000 keys, then power cuts while a client writes.
-# Usage: [ZERO_MB=136] [CUTS=20] tests/zero.sh PACKAGE.deb LIBC6_ARMEL.deb
+# The program of the armhf package on an emulated Raspberry Pi Zero: 100 000 keys, power cuts while a client writes, and a second member that
+# joins. Usage: [MB=128] [CUTS=20] tests/zero.sh PACKAGE.deb LIBC6_ARMEL.deb
 #
 # Debian has no C library for ARMv6 with hardware floating point. That of armel stands in: only its functions with floating-point
-# arguments differ. The board is zero-board, beside this repository. It keeps the program's 9 MB in memory, and does not boot with 128 MB.
+# arguments differ. The board is zero-board, beside this repository. It keeps the whole program in memory, which a real board does not.
 set -euo pipefail
 board=$(dirname "$0")/../../shared/tools/zero-board work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-export ZERO_CARD=$work/card.img
+# The emulator loads its initramfs above the first 128 MB. So a smaller board boots with 136, and a file in memory takes the difference.
+mb=${MB:-256}
+export ZERO_CARD=$work/card.img ZERO_MB=$((mb > 136 ? mb : 136))
 dpkg-deb -x "${1:?the package}" "$work/package"
 dpkg-deb -x "${2:?libc6 for armel}" "$work/libc"
 mkdir -p "$work/card/load"
@@ -24,14 +26,14 @@ truncate -s 256M "$ZERO_CARD"
 mkfs.ext4 -q -d "$work/card" "$ZERO_CARD"
 
 # shellcheck disable=SC2016 # for the board's shell
-start='ln -s /card/lib /lib; url=http://127.0.0.1:2379
+start="dd if=/dev/zero of=/tmp/ballast bs=1M count=$((ZERO_MB - mb)) 2>/dev/null; "'ln -s /card/lib /lib; url=http://127.0.0.1:2379
 /solder serve --board rpi-zero-w --no-mdns --data-dir /card/data >/tmp/log 2>&1 & server=$!
 until wget -q -O /dev/null $url/readyz 2>/dev/null; do kill -0 $server || { cat /tmp/log; exit 1; }; sleep 1; done'
 
 # On a busy host the whole emulated board can stand still, its own `sleep` included. That is one more power cut.
 on_board() {
     for _ in {1..8}; do
-        "$board" "$work/package/usr/bin/solder" "$start; $1" 75 && return
+        "$board" "$work/package/usr/bin/solder" "$start; $1" "${2:-75}" && return
         echo 'the board was not done in time, and is started again' >&2
     done
     return 1
@@ -50,4 +52,14 @@ done
 on_board '/solder get --prefix cut/ --keys-only; /solder get --prefix many/ --count-only -w fields --command-timeout 5m' >"$work/found"
 lost=$(grep -cvxFf "$work/found" "$work/acknowledged" || true)
 echo "${CUTS:-20} power cuts: $(wc -l <"$work/acknowledged") writes were acknowledged, $lost are lost; $(grep Count "$work/found")"
-[ "$lost" -eq 0 ] && grep -q '"Count" : 100000' "$work/found"
+[ "$lost" -eq 0 ]
+grep -q '"Count" : 100000' "$work/found"
+
+# The board has no network, so the second member runs beside the first. Invitations name an address that is not loopback's.
+# shellcheck disable=SC2016
+on_board 'ifconfig dummy0 10.9.0.1 up; second="--endpoints 127.0.0.1:12379 --command-timeout 5m"
+    /solder serve --board rpi-zero-w --no-mdns --name second --data-dir /card/second --listen-client-urls http://127.0.0.1:12379 \
+        --listen-peer-urls https://10.9.0.1:12380 --discovery "$(/solder invite --command-timeout 1m | tail -n 1)" >/tmp/second 2>&1 & joiner=$!
+    until /solder $second put joined yes 2>/dev/null; do kill -0 $joiner || { cat /tmp/second; exit 1; }; sleep 2; done
+    /solder $second get --consistency s --prefix many/ --count-only -w fields | grep ": 100000"' 240
+echo "a second member has joined, and has all keys"
