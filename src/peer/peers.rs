@@ -156,6 +156,11 @@ impl Peers {
         }
     }
 
+    /// Sets the first entry of the term in which this board leads. Call it before sending that entry. See `Memory::hear`.
+    pub fn set_term_start(&self, start: EntryId) {
+        self.shared.term_start.set(Some(start));
+    }
+
     /// Takes all new events. `waker` is woken when there are more.
     pub fn take(&self, into: &mut Vec<PeerEvent>, waker: &Waker) {
         self.shared.inbox.take(into, waker);

@@ -4,7 +4,7 @@
 //! cargo test --test simulation                                        a few hundred seeds, and all deliberate bugs
 //! SEED=17 cargo test --test simulation seeds                          one of them
 //! TRACE=1 SEED=17 cargo test --test simulation seeds -- --nocapture   prints everything that happens in it
-//! SEEDS=1000..9000 cargo test --release --test simulation seeds       hours
+//! SEEDS=0..500000 cargo test --profile soak --test simulation seeds   about an hour
 //! ```
 
 extern crate solder_core as solder;
@@ -120,6 +120,8 @@ fn assert_tried(total: &Report) {
         demoted,
         went_back,
         found_old,
+        diverged,
+        ambushes,
         ..
     } = *total;
     for (what, count, least) in [
@@ -140,6 +142,8 @@ fn assert_tried(total: &Report) {
         ("demotions by autopilot", demoted, 50),
         ("boards whose storage went back in time", went_back, 500),
         ("such boards that noticed", found_old, 300),
+        ("logs that differed from a new leader's", diverged, 100),
+        ("aimed faults", ambushes, 500),
     ] {
         assert!(count >= least, "only {count} {what}");
     }
@@ -188,6 +192,22 @@ fn bugs_are_found() {
     });
     let missed = missed.into_inner().expect("no panic while held");
     assert!(missed.is_empty(), "not found in {SEEDS_FOR_A_BUG} seeds: {missed:?}");
+}
+
+/// Checks that ordinary seeds find a bug that needs a copy of the storage, a rollback and a heartbeat within a few round trips.
+/// `SEEDS=0..20000` prints a better estimate of the rate.
+#[test]
+fn ordinary_worlds_find_a_rare_bug() {
+    simulation::quiet_panics();
+    let seeds = seeds::asked_for(0..1000);
+    let (_, failures) =
+        run_all(seeds.clone(), |seed| simulation::run_ordinary(seed, Bugs::only(Bug::CommitUnmatched)));
+    let found = failures.iter().filter(|failure| simulation::run(failure.seed).is_ok()).count() as u64;
+    eprintln!(
+        "{found} of the seeds {seeds:?} find the bug: {:?}",
+        failures.iter().map(|one| one.seed).collect::<Vec<_>>()
+    );
+    assert!(found >= (seeds.end - seeds.start).div_ceil(2000), "fewer than one seed in 2000 finds the bug");
 }
 
 fn is_found(bug: Bug) -> bool {

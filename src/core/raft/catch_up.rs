@@ -51,7 +51,7 @@ impl Node {
             self.become_follower(at.term, None);
         }
         self.catching_up = false;
-        self.matches_to(at.index);
+        self.recover_if_whole();
         self.trim_log();
     }
 

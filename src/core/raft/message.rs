@@ -53,7 +53,7 @@ pub enum Message {
         hint: EntryId,
         catching_up: bool,
     },
-    /// `commit` is never above what the receiver has acknowledged. Round 0 only tells the commit index, and needs no answer.
+    /// `commit` is never above what the receiver has acknowledged, possibly before a restart. Round 0 only tells the commit index, and needs no answer.
     Heartbeat {
         commit: Index,
         round: u64,

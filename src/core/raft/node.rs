@@ -49,6 +49,8 @@ pub struct Node {
     /// The highest commit index that a leader has named. A candidate that lacks entries up to there cannot be elected, unless the
     /// storage of others went back in time.
     pub(super) heard_commit: Index,
+    /// How far an Append has matched the log since this process started, and in which term. See `matched_index`.
+    pub(super) matched: (Term, Index),
     /// The last Append that did not match, by leader, term and the entry before it, and how often it has come in a row.
     pub(super) asked_in_vain: ((NodeId, Term, Index), u32),
     /// A transfer is filling the store: see `catch_up`.
@@ -153,6 +155,7 @@ impl Node {
             storage,
             asked_in_vain: Default::default(),
             heard_commit: Index(0),
+            matched: Default::default(),
             leader: None,
             state: State::Follower,
             hard_state,
@@ -486,6 +489,12 @@ impl Node {
     pub fn progress_of(&self, peer: NodeId) -> Option<PeerStatus> {
         let State::Leader(leader) = &self.state else { return None };
         leader.peers.get(&peer).map(|progress| progress.status(peer))
+    }
+
+    /// The first entry of the current term, if this node is the leader.
+    pub fn term_start(&self) -> Option<EntryId> {
+        let State::Leader(leader) = &self.state else { return None };
+        Some(EntryId { term: self.hard_state.term, index: leader.term_start })
     }
 
     /// The voters, if there are just two.

@@ -2,7 +2,8 @@
 //!
 //! - Only a conflict drops entries: an old, shorter or repeated Append that matches changes nothing.
 //! - What is committed here is in every later leader's log, so it counts as matching without a check.
-//! - The commit index never passes what the message itself proves to match.
+//! - The commit index advances only over entries that this process has itself matched against the current leader. A heartbeat names
+//!   no entry, and relies on what the leader remembers. That may describe an earlier process, whose storage has been rolled back since.
 //! - An acknowledgement is sent once the entries are durable, and also the term in which it is given: a node that forgot the term
 //!   could let an older leader replace what it acknowledged to the later one.
 //! - The answer to a heartbeat is sent at once, even if its term is not durable yet: it promises nothing for later. The leader's
@@ -36,15 +37,45 @@ impl Node {
         if !self.accept_leader(from) || !self.may_follow(from) {
             return;
         }
-        // A leader names only what this node has acknowledged, so a higher commit index is invalid.
-        if commit <= self.known_to_match() {
+        let trusts_leader = self.options.bugs.has(Bug::CommitUnmatched) && self.is_sound();
+        let is_matched = commit <= if trusts_leader { self.log.last().index } else { self.matched_index() };
+        if is_matched {
             self.commit_to(commit);
         }
         if round > 0 {
             self.say_heard(from, round);
             self.say_if_full(from);
             self.ask_for_appends(from);
+            if !is_matched && self.is_sound() && !self.catching_up {
+                self.request_probe(from);
+            }
         }
+    }
+
+    /// The index up to which this log is known to equal the log of the current term's leader.
+    pub(super) fn matched_index(&self) -> Index {
+        let (term, last) = (self.hard_state.term, self.log.last());
+        // Only this leader creates entries of its term, and equal entries have equal predecessors (thesis 3.5). So a restart within a
+        // term needs no extra message.
+        if last.term == term {
+            return last.index;
+        }
+        let (matched_term, index) = self.matched;
+        self.log.commit().max(if matched_term == term { index } else { Index(0) })
+    }
+
+    /// Records that the log equals the current leader's up to `index`.
+    pub(super) fn record_match(&mut self, index: Index) {
+        self.matched = self.matched.max((self.hard_state.term, index));
+        self.recover_if_whole();
+    }
+
+    /// Makes the leader compare logs. An idle leader sends no Append to a member that it believes to be up to date. Leaders of all
+    /// versions send one after a rejection beyond their log.
+    fn request_probe(&mut self, leader: NodeId) {
+        // `INDEX_MAX` itself would report rolled-back storage, of which there is no proof.
+        let (prev, hint) = (INDEX_MAX.prev(), self.log.last());
+        self.say(leader, Message::AppendRejected { prev, hint, catching_up: false });
     }
 
     pub(super) fn on_append(&mut self, from: NodeId, prev: EntryId, entries: Vec<Entry>, commit: Index) {
@@ -74,7 +105,7 @@ impl Node {
             self.is_fed();
         }
         self.commit_to(commit.min(taken));
-        self.matches_to(taken);
+        self.record_match(taken);
         // If there was no room for any entry, no answer is sent: the leader asks again after the next heartbeat.
         if was_empty || taken > prev.index {
             self.accept(from, taken);

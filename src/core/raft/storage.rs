@@ -19,6 +19,11 @@
 //! term. Only messages that are sent after a sync are promises: votes, requests for them, accepted Appends. All of this was
 //! durable, so storage that lacks it is older. If the storage has a higher term than the promise, it is newer than the promise.
 //!
+//! A log can be long enough and still lack the accepted entry, because it ends with uncommitted entries of an earlier term. So the
+//! greeting also tells whether the accepted entry is from the term of the promise. If it is, the log must end in that term. If it is
+//! not, such a log may be the result of an ordinary restart. Nothing is at risk then: a leader commits only by counting entries of
+//! its own term (Raft thesis 3.6.2).
+//!
 //! **Unchecked.** Until the greetings have arrived, for at most one election timeout, a member behaves as if it had not started
 //! yet. Candidates wait for its answer. Leaders learn that it is there, which confirms nothing.
 //!
@@ -69,7 +74,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Bug, EntryId, HardState, Index, Membership, NodeId, ProposalId, Start, Starts, Term};
+use crate::types::{
+    Bug, Bugs, EntryId, HardState, Index, Membership, NodeId, ProposalId, Start, Starts, Term,
+};
 
 use super::{
     Envelope, Message, Node, Notice,
@@ -108,6 +115,9 @@ pub struct Memory {
     /// The sender's build knows `relay`. Only greetings carry it.
     #[serde(skip)]
     pub relays: bool,
+    /// The entry at `index` is from `term`, not from an earlier term. Only greetings carry it, and older versions never set it.
+    #[serde(skip)]
+    pub is_entry_of_term: bool,
 }
 
 impl Memory {
@@ -119,10 +129,11 @@ impl Memory {
         is_of_two: false,
         is_old: false,
         relays: false,
+        is_entry_of_term: false,
     };
 
-    /// Updates the memory with a message from the other member.
-    pub fn hear(&mut self, envelope: &Envelope) {
+    /// Updates the memory with a message from the other member. `term_start` is this member's [`Node::term_start`].
+    pub fn hear(&mut self, envelope: &Envelope, term_start: Option<EntryId>) {
         let index = match envelope.message {
             Message::VoteRequest { pre: false, .. } | Message::VoteResponse { pre: false, granted: true } => {
                 Index(0)
@@ -131,11 +142,21 @@ impl Memory {
             _ => return,
         };
         if envelope.term > self.term {
-            (self.term, self.index) = (envelope.term, Index(0));
+            (self.term, self.index, self.is_entry_of_term) = (envelope.term, Index(0), false);
         }
         if envelope.term == self.term {
             self.index = self.index.max(index);
+            self.is_entry_of_term |=
+                term_start.is_some_and(|start| start.term == self.term && start.index <= self.index);
         }
+    }
+
+    /// Returns whether a log that ends at `last`, in the term of the promise, lacks the accepted entry.
+    fn exceeds(&self, last: EntryId, bugs: Bugs) -> bool {
+        // Older versions do not send the flag. The end of their log gives the answer if the member had accepted all of it.
+        let has_accepted_all = self.last.term == self.term && self.last.index <= self.index;
+        let is_of_term = (self.is_entry_of_term || has_accepted_all) && !bugs.has(Bug::CommitUnmatched);
+        self.index > last.index || is_of_term && last.term < self.term
     }
 }
 
@@ -163,8 +184,6 @@ pub(super) struct Old {
     question: Option<(ProposalId, Term, u32)>,
     /// The leader is confirmed. Once the log goes up to here, this member is sound again.
     until: Option<Index>,
-    /// The log equals the confirmed leader's up to here.
-    matched: Index,
     /// An Append has arrived since the last heartbeat.
     is_fed: bool,
 }
@@ -188,12 +207,12 @@ pub(super) struct Found {
 }
 
 impl Found {
-    fn is_older_than(&self, memory: &Memory) -> bool {
+    fn is_older_than(&self, memory: &Memory, bugs: Bugs) -> bool {
         // A peer that knows the current start has already told what it knew of earlier ones.
         memory.start != self.start
             && (self.starts.lacks(memory.start)
                 || memory.term > self.term
-                || memory.term == self.term && memory.index > self.last.index)
+                || memory.term == self.term && memory.exceeds(self.last, bugs))
     }
 }
 
@@ -265,7 +284,7 @@ impl Node {
         let is_alone = self.members.latest().voters.iter().eq([&self.options.id]);
         // A learner may have entries that a single voter had sent but not synced when its power failed. So only a longer log
         // counts.
-        self.found.is_older_than(memory) && (!is_alone || memory.last > self.found.last)
+        self.found.is_older_than(memory, self.options.bugs) && (!is_alone || memory.last > self.found.last)
     }
 
     fn is_just_back(&self) -> bool {
@@ -392,7 +411,7 @@ impl Node {
     /// A leader of a new term is not confirmed yet.
     pub(super) fn doubt_leader(&mut self) {
         if let Storage::Old(old) = &mut self.storage {
-            (old.question, old.until, old.matched) = (None, None, Index(0));
+            (old.question, old.until) = (None, None);
         }
     }
 
@@ -484,17 +503,8 @@ impl Node {
         {
             let accepted = if old.term == own_term { old.index } else { Index(0) };
             old.until = Some(index.max(accepted));
-            old.matched = Index(0);
         }
         true
-    }
-
-    /// The highest commit index to accept from a heartbeat. The heartbeat assumes what this member had acknowledged.
-    pub(super) fn known_to_match(&self) -> Index {
-        match &self.storage {
-            Storage::Old(old) => old.matched,
-            _ => self.log.last().index,
-        }
     }
 
     /// Called after a heartbeat. A leader that overestimates this member's log sends no entries, so the member rejects an Append
@@ -514,20 +524,10 @@ impl Node {
         }
     }
 
-    /// The log equals the leader's up to here, or the store does.
-    pub(super) fn matches_to(&mut self, index: Index) {
-        if let Storage::Old(old) = &mut self.storage
-            && old.until.is_some()
-        {
-            old.matched = old.matched.max(index);
-        }
-        self.recover_if_whole();
-    }
-
     /// Ends the old state once everything lost is back, durably.
     pub(super) fn recover_if_whole(&mut self) {
-        let Storage::Old(Old { until: Some(until), matched, .. }) = &self.storage else { return };
-        if self.catching_up || *matched < *until || self.log.durable() < *until {
+        let Storage::Old(Old { until: Some(until), .. }) = self.storage else { return };
+        if self.catching_up || self.matched_index() < until || self.log.durable() < until {
             return;
         }
         self.storage = Storage::Sound;

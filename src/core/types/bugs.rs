@@ -36,10 +36,12 @@ pub enum Bug {
     OldVotes,
     /// raft: a source sends a learner entries that are not committed.
     RelayUncommitted,
+    /// raft: a follower commits whatever a heartbeat names, and rollback detection compares only indexes.
+    CommitUnmatched,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 16] = [
+    pub const ALL: [Bug; 17] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeSync,
         Bug::PersistedByIndexAlone,
@@ -56,6 +58,7 @@ impl Bug {
         Bug::DemoteTheLiving,
         Bug::OldVotes,
         Bug::RelayUncommitted,
+        Bug::CommitUnmatched,
     ];
 }
 

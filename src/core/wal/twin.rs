@@ -11,6 +11,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    ops::Range,
     sync::{Arc, Mutex, MutexGuard},
 };
 
@@ -62,8 +63,10 @@ struct State {
 struct File {
     live: Vec<u8>,
     durable: Vec<u8>,
-    /// The numbers of blocks that differ.
+    /// The blocks that the next sync writes.
     dirty: BTreeSet<usize>,
+    /// The blocks that a crash or a failed sync has left different on the disk.
+    lost: BTreeSet<usize>,
 }
 
 impl Twin {
@@ -115,7 +118,7 @@ impl Twin {
         state.rng = Some(rng.fork());
         for file in state.files.values_mut() {
             file.settle_some(rng, true);
-            file.live.clone_from(&file.durable);
+            file.reload();
         }
     }
 
@@ -126,7 +129,7 @@ impl Twin {
 
 impl File {
     fn durable(bytes: Vec<u8>) -> File {
-        File { live: bytes.clone(), durable: bytes, dirty: BTreeSet::new() }
+        File { live: bytes.clone(), durable: bytes, ..File::default() }
     }
 
     /// Makes some of the changed blocks durable, and reverts the others.
@@ -134,8 +137,8 @@ impl File {
         // Half of all crashes find either nothing or everything written. The others find a part.
         let all_or_nothing = rng.bool().then(|| rng.u8(1..3));
         for block in std::mem::take(&mut self.dirty) {
-            let at = block * BLOCK as usize;
-            let range = at..self.live.len().min(at + BLOCK as usize);
+            self.lost.insert(block);
+            let range = self.bytes_of(block);
             match all_or_nothing.unwrap_or_else(|| rng.u8(..if may_tear { 8 } else { 4 })) {
                 0 | 1 => {}
                 4 | 5 => tear(&mut self.durable[range.clone()], &self.live[range], rng),
@@ -147,10 +150,22 @@ impl File {
 
     fn sync(&mut self) {
         for block in std::mem::take(&mut self.dirty) {
-            let at = block * BLOCK as usize;
-            let range = at..self.live.len().min(at + BLOCK as usize);
+            let range = self.bytes_of(block);
             self.durable[range.clone()].copy_from_slice(&self.live[range]);
         }
+    }
+
+    /// Makes reads return what is on the disk. No block may be dirty.
+    fn reload(&mut self) {
+        for block in std::mem::take(&mut self.lost) {
+            let range = self.bytes_of(block);
+            self.live[range.clone()].copy_from_slice(&self.durable[range]);
+        }
+    }
+
+    fn bytes_of(&self, block: usize) -> Range<usize> {
+        let at = block * BLOCK as usize;
+        at..self.live.len().min(at + BLOCK as usize)
     }
 }
 
@@ -279,7 +294,7 @@ impl Disk for Twin {
         self.sync(slot)?;
         let mut state = self.state();
         let file = state.file(slot)?;
-        file.live.clone_from(&file.durable);
+        file.reload();
         Ok(())
     }
 

@@ -23,7 +23,7 @@ use crate::{
     input::Url,
     raft::{Envelope, Memory, Message},
     replica::PeerMessage,
-    types::{Bytes, NodeId, Start},
+    types::{Bytes, EntryId, NodeId, Start},
 };
 
 use crate::peer::{
@@ -132,9 +132,9 @@ impl Peer {
         }
     }
 
-    pub(super) fn has_said(&self, envelope: &Envelope) {
+    pub(super) fn has_said(&self, envelope: &Envelope, term_start: Option<EntryId>) {
         let mut memory = self.memory.get();
-        memory.hear(envelope);
+        memory.hear(envelope, term_start);
         self.memory.set(memory);
     }
 

@@ -336,7 +336,7 @@ impl Session<'_> {
             self.peer.counted.borrow_mut().messages_received += 1;
             self.connection.has_moved.set(true);
             if let PeerMessage::Raft(envelope) = &message {
-                self.peer.has_said(envelope);
+                self.peer.has_said(envelope, self.shared.term_start.get());
             }
             self.shared.inbox.push(PeerEvent::Received(message), bytes);
         }

@@ -43,6 +43,8 @@ pub(in crate::peer) struct Shared {
     pub(in crate::peer) start: Start,
     /// The end of this board's log.
     pub(in crate::peer) last: Cell<EntryId>,
+    /// The first entry of the latest term in which this board has led.
+    pub(in crate::peer) term_start: Cell<Option<EntryId>>,
     pub(in crate::peer) two_voters: Cell<Option<[NodeId; 2]>>,
     pub(in crate::peer) is_old: Cell<bool>,
     pub(in crate::peer) limits: Limits,
@@ -84,6 +86,7 @@ impl Shared {
             incarnation,
             start,
             last: Cell::default(),
+            term_start: Cell::default(),
             two_voters: Cell::default(),
             is_old: Cell::default(),
             executor,

@@ -22,7 +22,8 @@
 //! your_start, term, index   what the sender remembers of the receiver: see `raft::Memory`; 0: nothing
 //! last              the last entry of the sender's log: its term and index
 //! flags             1: as far as the sender knows, the receiver is one of just two voters; 2: the sender's own storage went back in
-//!                   time, so it does not vote; 4: the sender knows the messages by which learners get sources
+//!                   time, so it does not vote; 4: the sender knows the messages by which learners get sources;
+//!                   8: the entry at `index` is from `term`
 //!
 //! member 1 of cluster 5, at its third start, to member 2, which it knows as 7 and whose second start it remembers, with log 40 in
 //! term 6; its own log ends at 41@7, and the receiver is one of two voters; urgent, 4 MiB, incarnation 9, led:
@@ -306,13 +307,16 @@ impl Greeting {
         bytes[44..52].copy_from_slice(&self.incarnation.to_le_bytes());
         bytes[52..60].copy_from_slice(&self.known_as.to_le_bytes());
         bytes[60] = self.is_led.into();
-        let Memory { start, term, index, last, is_of_two, is_old, relays } = self.memory;
+        let Memory { start, term, index, last, is_of_two, is_old, relays, is_entry_of_term } = self.memory;
         let starts = [self.start.number, self.start.mark, start.number, start.mark];
         let places = [term.0, index.0, last.term.0, last.index.0];
         for (place, number) in bytes[61..125].chunks_exact_mut(8).zip(starts.into_iter().chain(places)) {
             place.copy_from_slice(&number.to_le_bytes());
         }
-        bytes[125] = u8::from(is_of_two) | u8::from(is_old) << 1 | u8::from(relays) << 2;
+        bytes[125] = u8::from(is_of_two)
+            | u8::from(is_old) << 1
+            | u8::from(relays) << 2
+            | u8::from(is_entry_of_term) << 3;
         let sum = crc32fast::hash(&bytes[..126]);
         bytes[126..].copy_from_slice(&sum.to_le_bytes());
         bytes
@@ -378,6 +382,7 @@ impl Greeting {
                 is_of_two: flags & 1 != 0,
                 is_old: flags & 2 != 0,
                 relays: flags & 4 != 0,
+                is_entry_of_term: flags & 8 != 0,
             },
         })
     }
@@ -418,6 +423,7 @@ mod tests {
             is_of_two: true,
             is_old: false,
             relays: false,
+            is_entry_of_term: false,
         },
     };
 
@@ -433,6 +439,13 @@ mod tests {
         ];
         assert_eq!(bytes, drawn, "{bytes:02x?}");
         assert_eq!(Greeting::decode(&bytes), Ok(GREETING));
+    }
+
+    #[test]
+    fn the_term_of_the_accepted_entry_is_a_flag() {
+        let greeting = Greeting { memory: Memory { is_entry_of_term: true, ..GREETING.memory }, ..GREETING };
+        assert_eq!(greeting.encode()[125], 1 | 8);
+        assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `cluster VOTERS… [learners=ID-…] [election=N] [append= window= uncommitted= tail= apply= reads=BYTES] [bug=NAME]` | new boards; the default limits are generous |
 //! | `board ID [term=N] [vote=ID] [log=TERM-TERM-…] [applied=N] [starts=MARK-MARK-…] [blank]` | a board with that log, in place of an old one or as a new one |
-//! | `greet BY TO [start=N-MARK] [term=N] [index=N] [last=ENTRY]` | BY and TO connect; BY remembers this about TO, and its own log ends at `last` |
+//! | `greet BY TO [start=N-MARK] [term=N] [index=N] [last=ENTRY] [in-term]` | BY and TO connect; BY remembers this about TO, and its own log ends at `last`; `in-term`: the entry at `index` is from `term` |
 //! | `tick ID… [times=N]` | time passes |
 //! | `elect ID` | the board stands for election, and all messages are delivered |
 //! | `deliver`, `drop`, `double` `[from=ID] [to=ID] [kind=NAME]` | handles the messages that wait now; resulting messages wait |
@@ -504,7 +504,9 @@ impl Script {
         };
         let (term, index) = (Term(args.number("term", 0)?), Index(args.number("index", 0)?));
         let last = args.named.remove("last").map_or(Ok(EntryId::default()), |last| entry_id(&last))?;
-        self.get(to)?.node.greeted(by, Memory { start, term, index, last, ..Memory::NONE });
+        let is_entry_of_term = args.words.front().is_some_and(|word| word == "in-term");
+        args.words.drain(..usize::from(is_entry_of_term));
+        self.get(to)?.node.greeted(by, Memory { start, term, index, last, is_entry_of_term, ..Memory::NONE });
         Ok(())
     }
 

@@ -142,7 +142,7 @@ impl World {
         let lost = self.stormy && self.rng.u32(..1000) < self.knobs.network.lost;
         let delay = self.rng.u64(100..2 * MILLI);
         if !lost {
-            self.schedule(delay, Happening::ClientAsks(arrival));
+            self.schedule(delay, Happening::ClientAsks(Box::new(arrival)));
         }
     }
 
@@ -150,7 +150,9 @@ impl World {
         let key = Bytes::from(format!("k{}", self.rng.u64(..self.knobs.clients.keys)).as_str());
         let name = format!("{client}.{}.{} ", self.clients[client].turn, self.rng.u32(..));
         let length = self.rng.usize(..=self.knobs.clients.value_bytes);
-        let value = Bytes::from(format!("{name:.<length$}").as_str());
+        let mut value = name.into_bytes();
+        value.resize(length.max(value.len()), b'.');
+        let value = Bytes::from(value);
         let compacts = self.rng.u32(..1000) < self.knobs.clients.compactions;
         match self.rng.u32(..100) {
             _ if compacts => self.draw_compaction(),
@@ -244,7 +246,7 @@ impl World {
         let lost = self.stormy && self.rng.u32(..1000) < self.knobs.network.lost;
         let delay = self.rng.u64(100..2 * MILLI);
         if !lost {
-            self.schedule(delay, Happening::ClientIsTold(Told { client, turn, call, answer }));
+            self.schedule(delay, Happening::ClientIsTold(Box::new(Told { client, turn, call, answer })));
         }
     }
 

@@ -47,7 +47,9 @@ impl Database {
         Ok(match &self.medium {
             Medium::Twin(twin) => Arc::new(Faulty { inner: twin.clone(), full }),
             Medium::Lmdb(directory) => {
-                let options = LmdbOptions { map_bytes: 64 << 20, ..LmdbOptions::default() };
+                // The kernel zeroes the headroom of every new database, and these stores are tiny.
+                let options =
+                    LmdbOptions { map_bytes: 64 << 20, headroom_bytes: 256 << 10, ..LmdbOptions::default() };
                 Arc::new(Faulty { inner: Lmdb::open(directory.path(), &options)?, full })
             }
         })

@@ -3,6 +3,9 @@
 //!
 //! Each kind of fault is absent, rare or frequent, independently of the others. So runs differ in their kinds of faults, not only
 //! in the random order.
+//!
+//! A swarm world goes further (Groce et al., "Swarm Testing", 2012). It enables only a few kinds of fault, at high rates. Faults
+//! mask each other: for example, a restart after a copy of the storage makes the rollback easy to detect.
 
 use solder::types::Bug;
 
@@ -28,6 +31,8 @@ pub struct Knobs {
     pub network: Network,
     pub disk: Disk,
     pub faults: Faults,
+    /// The probability, in 1000, that a fault is aimed at a new leader or at a member whose log differs from the leader's.
+    pub ambush: u32,
     pub story: Option<Story>,
     pub clients: Clients,
     pub bounds: Bounds,
@@ -147,8 +152,36 @@ impl Timing {
 }
 
 impl Knobs {
-    /// Draws the settings of a run with faults from the random generator of a seed.
-    pub fn draw(rng: &mut fastrand::Rng) -> Knobs {
+    /// Draws the settings of an ordinary seed. Half of them are swarm worlds.
+    pub fn of_seed(rng: &mut fastrand::Rng) -> Knobs {
+        let knobs = Knobs::draw(rng);
+        if rng.bool() { knobs.into_swarm(rng) } else { knobs }
+    }
+
+    /// Replaces the faults with a few frequent kinds. The run is shorter, because more happens in each second.
+    fn into_swarm(mut self, rng: &mut fastrand::Rng) -> Knobs {
+        (self.voters, self.lmdb) = (self.voters.clamp(2, 5), false);
+        self.stormy = rng.u64(6..14) * SECOND;
+        self.ambush = [500, 1000, 1000][rng.usize(..3)];
+        self.faults = Faults::swarm(rng, self.voters);
+        // Lost and late messages are kinds of fault too. With many of them, few elections would finish in so short a run.
+        if rng.u32(..4) > 0 {
+            (self.network.lost, self.network.straggling, self.slow_clock) = (0, 0, 0);
+            self.disk.sync_max = self.disk.sync_max.min(20 * MILLI);
+            // Long enough that messages are in flight during a fault.
+            self.network.delay_max = [20, 50, 80][rng.usize(..3)] * MILLI;
+            self.timing = Timing { election_ticks: 5, ..Timing::USUAL };
+            // Clients that give up early leave more entries at a leader that is cut off. With a longer log in memory, Appends replace
+            // those entries instead of a transfer.
+            (self.clients.patience, self.clients.think_max) =
+                (300 * MILLI, self.clients.think_max.min(100 * MILLI));
+            self.bounds.tail_bytes = self.bounds.tail_bytes.max(10 * self.clients.value_bytes as u64 + 3_000);
+        }
+        self
+    }
+
+    /// Draws settings in which about half of all kinds of fault occur.
+    fn draw(rng: &mut fastrand::Rng) -> Knobs {
         let voters = [1, 2, 3, 3, 3, 3, 3, 5, 5, 7][rng.usize(..10)];
         let mut knobs = Knobs {
             voters,
@@ -160,6 +193,7 @@ impl Knobs {
             network: Network::draw(rng),
             disk: Disk::draw(rng),
             faults: Faults::draw(rng, voters),
+            ambush: 0,
             story: None,
             clients: Clients::draw(rng),
             bounds: Bounds::draw(rng),
@@ -332,6 +366,21 @@ impl Knobs {
                 knobs.clients = Clients { count: 6, think_max: 20 * MILLI, value_bytes: 0, ..knobs.clients };
                 knobs.faults = Faults { partition: Some(4 * SECOND), ..Faults::default() };
             }
+            // Leaders are cut off with long logs, their storage is copied when they return, and heartbeats are always in flight.
+            Bug::CommitUnmatched => {
+                (knobs.voters, knobs.slow_clock, knobs.lmdb, knobs.ambush) = (3, 0, false, 1000);
+                knobs.network = Network { delay_max: 120 * MILLI, ..Network::kind() };
+                knobs.disk = Disk::kind();
+                knobs.clients =
+                    Clients { count: 6, think_max: 20 * MILLI, patience: 300 * MILLI, ..knobs.clients };
+                knobs.bounds = Bounds { append_bytes: 300, window_bytes: 1_000, ..Bounds::roomy() };
+                knobs.clients.value_bytes = 0;
+                knobs.faults = Faults {
+                    partition: Some(3 * SECOND),
+                    old_storage: Some(20 * SECOND),
+                    ..Faults::default()
+                };
+            }
             _ => {}
         }
         if bug != Bug::DemoteTheLiving {
@@ -363,6 +412,7 @@ impl Knobs {
             network: Network { delay_min: 200, delay_max: 2 * MILLI, ..Network::kind() },
             disk: Disk::kind(),
             faults: Faults::default(),
+            ambush: 0,
             story: None,
             clients: Clients {
                 count: clients,
@@ -466,7 +516,31 @@ impl Disk {
 impl Faults {
     fn draw(rng: &mut fastrand::Rng, voters: u64) -> Faults {
         let weather = Weather::draw(rng);
-        let mut rate = |often| weather.rate(rng, often);
+        Faults::with_rates(voters, |often| weather.rate(rng, often))
+    }
+
+    /// Enables about a quarter of all kinds, and at least one that changes the leader.
+    fn swarm(rng: &mut fastrand::Rng, voters: u64) -> Faults {
+        let mut faults = Faults::with_rates(voters, |often| {
+            (rng.u32(..5) == 0).then(|| often / [1, 2, 4][rng.usize(..3)])
+        });
+        let kind = match rng.u32(..6) {
+            0 => &mut faults.crash,
+            1 => &mut faults.pause,
+            2 => &mut faults.leader_transfer,
+            // Partitions make logs diverge most often.
+            _ => &mut faults.partition,
+        };
+        kind.get_or_insert(4 * SECOND);
+        if voters > 2 && rng.bool() {
+            // No membership changes, for the same reason as in `Knobs::draw`.
+            (faults.old_storage, faults.membership) = (Some([SECOND, 10 * SECOND][rng.usize(..2)]), None);
+        }
+        faults
+    }
+
+    /// `rate` gets a short mean time between two faults of each kind, and returns the mean time to use.
+    fn with_rates(voters: u64, mut rate: impl FnMut(Micros) -> Option<Micros>) -> Faults {
         Faults {
             full_cards: None,
             partition: rate(1_500 * MILLI).filter(|_| voters > 1),

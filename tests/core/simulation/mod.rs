@@ -12,6 +12,8 @@
 //! The code of raft, wal, store and replica is the real one. Simulated are the things around it: networks, disks, power, clients,
 //! and the threads that run it. So every order of events can occur, and can be repeated.
 //!
+//! Half of the seeds use swarm testing: a few kinds of fault at high rates, some aimed at elections and divergent logs (`ambush`).
+//!
 //! Situations that occur too rarely at random are played step by step (`stories`), in worlds that look for one particular bug.
 //!
 //! A run has two halves. In the first, faults occur at the rates that the seed determines. Then they stop, all boards that still
@@ -20,6 +22,7 @@
 #![allow(unreachable_pub, reason = "shared by a test and a benchmark, each a crate of its own")]
 #![allow(dead_code, reason = "neither of the two uses all of it")]
 
+mod ambush;
 mod boards;
 mod clients;
 mod database;
@@ -55,9 +58,12 @@ pub struct Failure {
 
 /// Runs the simulation with the settings that `seed` determines.
 pub fn run(seed: u64) -> Result<Report, Failure> {
-    let mut rng = fastrand::Rng::with_seed(seed);
-    let knobs = Knobs::draw(&mut rng);
-    run_with(seed, knobs, Bugs::default())
+    run_ordinary(seed, Bugs::default())
+}
+
+/// Like [`run`], with deliberate bugs. The world is not chosen to suit them.
+pub fn run_ordinary(seed: u64, bugs: Bugs) -> Result<Report, Failure> {
+    run_with(seed, Knobs::of_seed(&mut fastrand::Rng::with_seed(seed)), bugs)
 }
 
 /// The same in a world with many learners, whose sources fail, lag and go back in time.

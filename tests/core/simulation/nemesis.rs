@@ -44,6 +44,8 @@ pub(super) enum Fault {
     Retime,
     /// A board's storage is copied. The next time, it is replaced with this copy.
     OldStorage,
+    /// The storage is replaced with its copy, unless that has happened already.
+    Restore,
     FullCards,
     /// The next step of a story.
     Story(Story),
@@ -62,6 +64,8 @@ pub(super) struct Nemesis {
     image: Option<(NodeId, Image)>,
     /// The board with the old storage, until it has applied all entries up to this index again.
     old: Option<(NodeId, Index)>,
+    /// The board at which the current fault is aimed.
+    target: Option<NodeId>,
 }
 
 impl World {
@@ -89,7 +93,7 @@ impl World {
         self.begin_story();
     }
 
-    fn mean(&self, fault: Fault) -> Option<Micros> {
+    pub(super) fn mean(&self, fault: Fault) -> Option<Micros> {
         let faults = &self.knobs.faults;
         match fault {
             Fault::Partition => faults.partition,
@@ -107,7 +111,7 @@ impl World {
             Fault::Retime => faults.retime,
             Fault::OldStorage => faults.old_storage,
             Fault::FullCards => faults.full_cards,
-            Fault::Heal | Fault::FullDiskEnds(_) | Fault::FullStoreEnds(_) => None,
+            Fault::Heal | Fault::Restore | Fault::FullDiskEnds(_) | Fault::FullStoreEnds(_) => None,
             Fault::Dusk(_) | Fault::Dark(_) | Fault::Story(_) => None,
         }
     }
@@ -124,12 +128,22 @@ impl World {
             return Ok(());
         }
         self.schedule_fault(fault);
-        trace::tell(self.now, || format!("fault: {fault:?}, old {:?}", self.nemesis.old));
+        self.inject(fault, None)
+    }
+
+    /// Causes one fault, on `target` or else on a random board.
+    pub(super) fn inject(&mut self, fault: Fault, target: Option<NodeId>) -> Verdict {
+        self.nemesis.target = target;
+        trace::tell(self.now, || format!("fault: {fault:?} on {target:?}, old {:?}", self.nemesis.old));
         if let Some(old) = self.still_old() {
             return self.strike_beside(old, fault);
         }
         match fault {
-            Fault::OldStorage => self.go_back(),
+            Fault::OldStorage => match target {
+                Some(victim) => self.copy_and_restore_soon(victim),
+                None => self.go_back(),
+            },
+            Fault::Restore => self.restore_if_copied(),
             Fault::FullCards => self.fill_cards(),
             Fault::Partition => self.partition(),
             Fault::Heal => self.wires.heal(),
@@ -170,6 +184,9 @@ impl World {
     /// A random board. In half of the cases it is the leader, if there is one, because faults of the leader matter most. In a world
     /// with many learners, it is a source instead.
     fn one(&mut self) -> NodeId {
+        if let Some(target) = self.nemesis.target {
+            return target;
+        }
         if self.knobs.learners > 0 {
             let any = self.any();
             let source = self.boards[&any].running.as_ref().and_then(|running| running.node().source());
@@ -195,8 +212,16 @@ impl World {
             self.wires.heal();
         }
         self.report.partitions += 1;
-        self.wires.cut_somewhere(&boards, &mut self.rng);
-        let lasts = self.rng.u64(200 * MILLI..8 * SECOND);
+        let lasts = match self.nemesis.target {
+            Some(target) => {
+                self.wires.isolate(&[target], &boards);
+                self.rng.u64(500 * MILLI..4 * SECOND)
+            }
+            None => {
+                self.wires.cut_somewhere(&boards, &mut self.rng);
+                self.rng.u64(200 * MILLI..8 * SECOND)
+            }
+        };
         self.schedule(lasts, Happening::Strikes(Fault::Heal));
     }
 
@@ -321,7 +346,6 @@ impl World {
 
     /// The guarantees for one board with old storage hold only if all others run. So the only faults in this time are that this
     /// board loses power again, that another one becomes leader, that a disk is slow, or that connections are reset.
-    /// others may lead.
     fn strike_beside(&mut self, old: NodeId, fault: Fault) -> Verdict {
         match fault {
             Fault::Crash => {
@@ -335,6 +359,24 @@ impl World {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Copies the storage now, and restores the copy after the board has acknowledged its next few entries.
+    fn copy_and_restore_soon(&mut self, victim: NodeId) {
+        let is_running = self.boards[&victim].running.is_some();
+        self.nemesis.image =
+            is_running.then(|| self.copy_storage(victim)).flatten().map(|image| (victim, image));
+        let round_trip = 2 * self.knobs.network.delay_max + self.knobs.disk.sync_max;
+        for _ in 0..3 {
+            let delay = self.rng.u64(round_trip..6 * round_trip);
+            self.schedule(delay, Happening::Strikes(Fault::Restore));
+        }
+    }
+
+    fn restore_if_copied(&mut self) {
+        if self.nemesis.image.is_some() {
+            self.go_back();
+        }
     }
 
     fn go_back(&mut self) {

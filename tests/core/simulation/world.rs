@@ -12,7 +12,7 @@ use solder::{
 
 use super::{
     Micros,
-    boards::{self, Board, Step},
+    boards::{self, Board, Content, Step},
     clients::{Arrival, Asked, Client, Follower, Told},
     judges::{
         Verdict,
@@ -88,6 +88,9 @@ pub struct Report {
     pub relayed: u64,
     pub relayed_by_learners: u64,
     pub returns: u64,
+    /// In swarm worlds: members whose log differed from a new leader's, and faults aimed at such members or at new leaders.
+    pub diverged: u64,
+    pub ambushes: u64,
 }
 
 impl Report {
@@ -128,7 +131,11 @@ impl Report {
             relayed,
             relayed_by_learners,
             returns,
+            diverged,
+            ambushes,
         } = other;
+        self.diverged += diverged;
+        self.ambushes += ambushes;
         self.relayed += relayed;
         self.relayed_by_learners += relayed_by_learners;
         self.returns += returns;
@@ -229,10 +236,15 @@ pub(super) enum Happening {
         client: usize,
         turn: u64,
     },
-    ClientAsks(Arrival),
-    ClientIsTold(Told),
+    // Boxed, like messages, because the queue moves its elements all the time.
+    ClientAsks(Box<Arrival>),
+    ClientIsTold(Box<Told>),
     FollowerReads(usize),
     Strikes(Fault),
+    Ambush {
+        fault: Fault,
+        victim: NodeId,
+    },
 }
 
 struct Scheduled {
@@ -392,13 +404,14 @@ impl World {
                 Ok(())
             }
             Happening::ClientActs { client, turn } => self.client_acts(client, turn),
-            Happening::ClientAsks(arrival) => self.client_asks(arrival),
+            Happening::ClientAsks(arrival) => self.client_asks(*arrival),
             Happening::ClientIsTold(told) => {
-                self.client_is_told(told);
+                self.client_is_told(*told);
                 Ok(())
             }
             Happening::FollowerReads(follower) => self.follower_reads(follower),
             Happening::Strikes(fault) => self.strike(fault),
+            Happening::Ambush { fault, victim } => self.ambush(fault, victim),
         }
     }
 
@@ -536,14 +549,14 @@ impl World {
         let members: Vec<NodeId> = self.standings().iter().map(|standing| standing.node).collect();
         let mut running = self.boards.values().filter_map(|board| board.running.as_ref());
         let nobody_is_half_done = running.all(|running| running.store.unfinished().is_none());
-        let mut first: Option<(NodeId, String)> = None;
+        let mut first: Option<(NodeId, Content)> = None;
         for id in members {
             let content = self.boards[&id].content(nobody_is_half_done)?;
             match &first {
                 None => first = Some((id, content)),
                 Some((_, known)) if *known == content => {}
                 Some((other, known)) => {
-                    return Err(format!("{other} and {id} differ:\n{known}\n{content}"));
+                    return Err(format!("{other} and {id} differ:\n{known:?}\n{content:?}"));
                 }
             }
         }

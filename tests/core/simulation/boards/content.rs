@@ -7,10 +7,17 @@ use solder::{
 
 use super::Board;
 
+#[derive(Debug, PartialEq, Eq)]
+pub(in super::super) struct Content {
+    keys: Vec<RevRecord>,
+    /// Revisions, members, leases and hashes.
+    rest: String,
+}
+
 impl Board {
-    /// The content of the store as text, as clients can see it. While a command is half applied, the keys that a lease holds may
+    /// The content of the store, as clients can see it. While a command is half applied, the keys that a lease holds may
     /// already show it, so they can be left out.
-    pub(in super::super) fn content(&self, with_held_keys: bool) -> Result<String, String> {
+    pub(in super::super) fn content(&self, with_held_keys: bool) -> Result<Content, String> {
         let store = &self.running.as_ref().ok_or("it is not running")?.store;
         let mut text = format!(
             "revision {} compacted {} members {:?}\n",
@@ -22,9 +29,10 @@ impl Board {
         let limits = SliceLimits { rows: 1000, bytes: 1 << 20 };
         let all = RangeRequest { range: KeyRange::all(), ..RangeRequest::default() };
         let mut cursor = RangeCursor::new(store.range_at(&all).map_err(|e| show(&e))?);
+        let mut keys = Vec::new();
         loop {
             let slice = store.range(&mut cursor, limits).map_err(|e| show(&e))?;
-            slice.rows.iter().for_each(|row| text += &format!("{:?}\n", RevRecord::from(row)));
+            keys.extend(slice.rows.iter().map(RevRecord::from));
             if slice.end.is_some() {
                 break;
             }
@@ -38,7 +46,7 @@ impl Board {
         loop {
             if let Some(at) = store.hash(&mut hash, limits).map_err(|e| show(&e))? {
                 text += &format!("hash {:08x} state {:08x}", at.hash, store.state_hash());
-                return Ok(text);
+                return Ok(Content { keys, rest: text });
             }
         }
     }

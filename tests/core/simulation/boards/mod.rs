@@ -27,6 +27,7 @@ use solder::{
     wal::{self, Record, Wal},
 };
 
+pub(super) use self::content::Content;
 use super::{
     Micros,
     database::Database,
@@ -226,10 +227,12 @@ impl World {
         let now = self.now;
         let Some(running) = self.running(id) else { return Ok(()) };
         let was_leader = running.replica.node().role() == Role::Leader;
+        let old_leader = running.node().leader();
         if let Event::Received(message) = &event {
             running.pilot.hears(network::ends(message).0, now);
             if let PeerMessage::Raft(envelope) = message {
-                running.memories.entry(envelope.from).or_default().hear(envelope);
+                let term_start = running.node().term_start();
+                running.memories.entry(envelope.from).or_default().hear(envelope, term_start);
             }
         }
         let text = trace::is_on().then(|| format!("{event:?}"));
@@ -239,6 +242,9 @@ impl World {
             trace::handled(now, id, &text, &before, running.node(), &effects);
         }
         let is_leader = running.replica.node().role() == Role::Leader;
+        if let Some(leader) = running.node().leader().filter(|leader| Some(*leader) != old_leader) {
+            self.on_new_leader(id, leader);
+        }
         if is_leader && !was_leader {
             self.report.elections += 1;
             self.last_elected = now;

@@ -76,7 +76,9 @@ impl World {
         if (known.start, known.is_of_two, known.is_old) == (start, is_of_two, is_old) {
             return Ok(());
         }
-        let memory = Memory { last, is_of_two, is_old, relays, ..*known };
+        // An older version neither sends nor reads the flag.
+        let is_entry_of_term = known.is_entry_of_term && relays;
+        let memory = Memory { last, is_of_two, is_old, relays, is_entry_of_term, ..*known };
         (known.start, known.is_of_two, known.is_old) = (start, is_of_two, is_old);
         self.feed(id, Event::Greeted { by, memory })
     }
