@@ -336,7 +336,7 @@ impl World {
         let (id, until) = self.nemesis.old?;
         let is_whole = self.boards[&id].running.as_ref().is_some_and(|running| {
             let node = running.node();
-            !node.is_old() && node.believes_leader() && node.applied_index() >= until
+            !node.is_old() && node.believes_leader() && node.applied_index().min(node.durable()) >= until
         });
         if is_whole {
             self.nemesis.old = None;
@@ -400,8 +400,10 @@ impl World {
         self.report.went_back += 1;
         let now = self.now;
         self.boards.values_mut().for_each(|board| board.recover(now));
-        let nodes = self.boards.values().filter_map(|board| board.running.as_ref());
-        let until = nodes.map(|running| running.node().commit()).max().unwrap_or_default();
+        // After restarts, no running board may know how much is committed. And the leader can still commit its last entries with
+        // acknowledgements that the victim is about to forget.
+        let leader = self.newest_leader().and_then(|id| self.boards[&id].running.as_ref());
+        let until = self.safety.end().max(leader.map_or(Index(0), |running| running.node().last().index));
         self.nemesis.old = Some((victim, until));
         self.go_back_to(victim, image);
         let down = self.rng.u64(..SECOND);

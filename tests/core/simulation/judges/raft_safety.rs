@@ -233,7 +233,7 @@ impl Safety {
     }
 
     /// The last index that is known to be committed.
-    fn end(&self) -> Index {
+    pub fn end(&self) -> Index {
         Index(self.forgotten.0 + self.committed.len() as u64)
     }
 
