@@ -2,10 +2,7 @@
 //!
 //! `SEED=n cargo test --test device random` repeats one run, and `SEEDS=a..b` makes several.
 
-extern crate solder_core as solder;
-
-#[path = "../seeds/mod.rs"]
-pub mod seeds;
+use crate::support::seeds;
 
 use std::{
     collections::{BTreeMap, VecDeque},

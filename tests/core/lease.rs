@@ -2,10 +2,7 @@
 //!
 //! `SEED=n cargo test --test lease random` repeats one run, and `SEEDS=n` makes that many.
 
-extern crate solder_core as solder;
-
-#[path = "../seeds/mod.rs"]
-pub mod seeds;
+use crate::support::seeds;
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -3,8 +3,6 @@
 //!
 //! `UPDATE_GOLDENFILES=1` writes the sample of a version without one. Existing samples are never rewritten.
 
-extern crate solder_core as solder;
-
 use std::{env, fs, path::Path, sync::Arc};
 
 use solder::{store::*, types::*};

@@ -1,8 +1,6 @@
 //! Snapshots: a saved one is a single state, whatever happens meanwhile; restoring it gives that state; and a damaged one is
 //! refused.
 
-extern crate solder_core as solder;
-
 use std::{
     collections::BTreeMap,
     fs, io,

@@ -1,9 +1,6 @@
 //! Tests key ranges against a simple version of etcd's rules, and the encoding of commands.
 
-extern crate solder_core as solder;
-
-#[path = "../golden/mod.rs"]
-pub mod golden;
+use crate::support::golden;
 
 use std::fmt::Write;
 

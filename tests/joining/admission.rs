@@ -8,14 +8,7 @@ use std::{
 
 use rustix::process::Signal;
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    losses::is_voter,
-    refused::how_it_ended,
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site, name},
-};
+use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, losses::is_voter, refused::how_it_ended, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     boards_that_ask_at_once_get_different_names,

@@ -1,14 +1,7 @@
 //! Tests boards that come back with their keys, but without their data. A board is identified by its key, but a member that has
 //! forgotten its votes must not continue as this member. The board is refused, and the log line says what to do.
 
-use crate::{
-    invited::{first_board, listed_with},
-    judge::{Book, is_one_cluster},
-    losses::{REPLACE_AFTER, id_of},
-    refused::how_it_ended,
-    runner::{Scene, scenes},
-    site::Site,
-};
+use crate::{joining::{invited::{first_board, listed_with}, judge::{Book, is_one_cluster}, losses::{REPLACE_AFTER, id_of}, refused::how_it_ended, runner::{Scene, scenes}, site::Site}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     a_member_that_lost_its_data_is_refused,
@@ -27,7 +20,7 @@ fn ends_with(site: &mut Site, place: usize, words: &[&str]) {
 
 fn ids(site: &Site, at: usize) -> Vec<u64> {
     let members = site.members(at);
-    members.iter().map(|member| crate::site::unsigned(&member["ID"])).collect()
+    members.iter().map(|member| crate::joining::site::unsigned(&member["ID"])).collect()
 }
 
 fn a_member_that_lost_its_data_is_refused() {

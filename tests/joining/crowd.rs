@@ -2,14 +2,7 @@
 
 use std::time::Instant;
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster, voters_of},
-    runner::{Scene, scenes},
-    site::Site,
-    support::net::loudly,
-    together::VOTERS_MAX,
-};
+use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster, voters_of}, runner::{Scene, scenes}, site::Site, together::VOTERS_MAX}};
 
 pub(crate) const SCENES: &[Scene] = scenes![twenty_boards_join_ten_at_a_time];
 
@@ -23,7 +16,7 @@ fn twenty_boards_join_ten_at_a_time() {
     (1..3).for_each(|place| site.join(place, &url));
     for number in 0..500 {
         let (key, value) = (format!("book/{number}"), number.to_string());
-        site.client(0, crate::site::PATIENCE, |client| client.put(key.as_bytes(), value.as_bytes()))
+        site.client(0, crate::joining::site::PATIENCE, |client| client.put(key.as_bytes(), value.as_bytes()))
             .expect("it serves");
         book.insert(key, value);
     }
@@ -45,7 +38,7 @@ fn time_until_a_new_board_serves() {
         for number in 0..keys {
             let key = format!("k/{number}");
             let put =
-                site.client(0, crate::site::PATIENCE, |client| client.put(key.as_bytes(), &[b'.'; 100]));
+                site.client(0, crate::joining::site::PATIENCE, |client| client.put(key.as_bytes(), &[b'.'; 100]));
             put.expect("it serves");
         }
         for place in boards {

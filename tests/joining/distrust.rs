@@ -1,12 +1,6 @@
 //! Tests URLs with several hosts of which some are unreachable and others belong to another cluster.
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    refused::is_refused,
-    runner::{Scene, scenes},
-    site::Site,
-};
+use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, refused::is_refused, runner::{Scene, scenes}, site::Site}};
 
 pub(crate) const SCENES: &[Scene] = scenes![hosts_of_another_cluster_do_not_end_the_search];
 

@@ -12,12 +12,7 @@ use std::{
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{
-    judge::{Book, is_one_cluster},
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site},
-    support::net::loudly,
-};
+use crate::{support::net::loudly, joining::{judge::{Book, is_one_cluster}, runner::{Scene, scenes}, site::{PATIENCE, Site}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![etcd_members_and_solder_boards_use_one_discovery_service];
 

@@ -7,13 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    judge::{Book, is_one_cluster},
-    moves::{move_to, tell_names},
-    refused::how_it_ended,
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site, name},
-};
+use crate::{joining::{judge::{Book, is_one_cluster}, moves::{move_to, tell_names}, refused::how_it_ended, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     the_founder_dies_after_it_has_registered,

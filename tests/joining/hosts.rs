@@ -5,13 +5,7 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use crate::{
-    judge::{Book, is_one_cluster},
-    refused::how_it_ended,
-    runner::{Scene, scenes},
-    site::{Site, name},
-    support::http::{Connection, Request},
-};
+use crate::{support::http::{Connection, Request}, joining::{judge::{Book, is_one_cluster}, refused::how_it_ended, runner::{Scene, scenes}, site::{Site, name}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     any_host_of_a_discovery_url_may_be_a_member,

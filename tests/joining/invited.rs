@@ -7,13 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    judge::{Book, is_one_cluster, voters_of},
-    losses::is_voter,
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site, name, unsigned},
-    together::VOTERS_MAX,
-};
+use crate::{joining::{judge::{Book, is_one_cluster, voters_of}, losses::is_voter, runner::{Scene, scenes}, site::{PATIENCE, Site, name, unsigned}, together::VOTERS_MAX}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     two_boards_join_one_after_the_other,

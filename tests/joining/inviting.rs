@@ -7,13 +7,7 @@ use std::{
 
 use serde_json::json;
 
-use crate::{
-    invited::alone,
-    judge::{Book, is_one_cluster},
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site},
-    support::client::Trouble,
-};
+use crate::{support::client::Trouble, joining::{invited::alone, judge::{Book, is_one_cluster}, runner::{Scene, scenes}, site::{PATIENCE, Site}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     simultaneous_invitations_share_one_ca,

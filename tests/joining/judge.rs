@@ -8,10 +8,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::{
-    site::{PATIENCE, Site, name, unsigned},
-    support::client::Trouble,
-};
+use crate::{support::client::Trouble, joining::site::{PATIENCE, Site, name, unsigned}};
 
 /// The keys and values that clients were told are stored.
 pub(crate) type Book = BTreeMap<String, String>;

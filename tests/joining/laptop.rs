@@ -4,12 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site, name},
-};
+use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     a_laptop_uses_three_boards,

@@ -7,16 +7,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    refused::how_it_ended,
-    runner::{Scene, scenes},
-    seeds,
-    site::{PATIENCE, Site, name, unsigned},
-    support::net::loudly,
-    writer::{FOR_ALL, meanwhile},
-};
+use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster}, refused::how_it_ended, runner::{Scene, scenes}, seeds, site::{PATIENCE, Site, name, unsigned}, writer::{FOR_ALL, meanwhile}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     a_voter_killed_for_good_is_replaced,

@@ -7,15 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    losses::id_of,
-    runner::{Scene, scenes},
-    seeds,
-    site::{Site, name, unsigned},
-    support::net::loudly,
-};
+use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster}, losses::id_of, runner::{Scene, scenes}, seeds, site::{Site, name, unsigned}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     members_move_one_after_the_other,
@@ -62,7 +54,7 @@ pub(crate) fn settle(site: &Site, book: &Book, what: &str) {
         if site.client(place, Duration::from_millis(500), |client| client.put(b"moved", b"")).is_ok() {
             break;
         }
-        assert!(began.elapsed() < crate::site::PATIENCE, "not writable\n{}", site.last_words());
+        assert!(began.elapsed() < crate::joining::site::PATIENCE, "not writable\n{}", site.last_words());
         thread::sleep(Duration::from_millis(50));
     }
     let written = began.elapsed();
@@ -184,7 +176,7 @@ fn a_peer_url_set_by_an_operator_stays_until_the_member_moves() {
         own.map_or_else(Vec::new, |own| vec![own["peerURLs"][0].as_str().unwrap_or_default().to_owned()])
     };
     let until = |site: &Site, what: &str| {
-        let deadline = Instant::now() + crate::site::PATIENCE;
+        let deadline = Instant::now() + crate::joining::site::PATIENCE;
         while known(site) != [what] {
             assert!(Instant::now() < deadline, "{:?} is not {what}\n{}", known(site), site.last_words());
             thread::sleep(Duration::from_millis(50));

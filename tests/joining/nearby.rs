@@ -16,14 +16,7 @@ use domain::{
 
 use rustix::net::sockopt::set_ip_multicast_if;
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    moves::settle,
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site, name},
-    support::net::loudly,
-};
+use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster}, moves::settle, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     boards_find_each_other_by_multicast,

@@ -4,16 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use domain::base::Rtype;
 
-use crate::{
-    invited::{alone, first_board},
-    judge::{Book, is_one_cluster, voters_of},
-    moves::move_to,
-    nearby::{Avahi, ask, ask_from},
-    runner::{Scene, scenes},
-    site::Site,
-    support::net::loudly,
-    together::VOTERS_MAX,
-};
+use crate::{support::net::loudly, joining::{invited::{alone, first_board}, judge::{Book, is_one_cluster, voters_of}, moves::move_to, nearby::{Avahi, ask, ask_from}, runner::{Scene, scenes}, site::Site, together::VOTERS_MAX}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     boards_join_over_ipv6_alone,

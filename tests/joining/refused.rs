@@ -5,12 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site, name},
-};
+use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     a_wrong_url_is_refused_with_a_reason,

@@ -5,10 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site},
-};
+use crate::{joining::{runner::{Scene, scenes}, site::{PATIENCE, Site}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![commands_and_wires_follow_a_new_name];
 

@@ -7,14 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site, name},
-    support::net::loudly,
-    writer::{FOR_ALL, meanwhile},
-};
+use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster}, runner::{Scene, scenes}, site::{PATIENCE, Site, name}, writer::{FOR_ALL, meanwhile}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     keys_are_renewed_while_clients_write,

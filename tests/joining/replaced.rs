@@ -5,14 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    losses::{REPLACE_AFTER, id_of},
-    refused::how_it_ended,
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site, name},
-};
+use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, losses::{REPLACE_AFTER, id_of}, refused::how_it_ended, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
 
 pub(crate) const SCENES: &[Scene] =
     scenes![a_new_board_takes_the_place_of_a_dead_one, neither_a_living_board_nor_none_is_replaced];

@@ -2,13 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    refused::how_it_ended,
-    runner::{Scene, scenes},
-    site::{Site, unsigned},
-};
+use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, refused::how_it_ended, runner::{Scene, scenes}, site::{Site, unsigned}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![a_restored_ca_keeps_old_urls_valid];
 

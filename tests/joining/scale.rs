@@ -25,16 +25,12 @@ use std::{
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{
-    runner::{Scene, scenes},
-    site::unsigned,
-    support::{
+use crate::{support::{
         client::{Client, Trouble, b64},
         follower::Follower,
         net::loudly,
         server::{Server, binary, free_address},
-    },
-};
+    }, joining::{runner::{Scene, scenes}, site::unsigned}};
 
 const CLUSTERS: &str = "3,5,7,3+20,3+50,3+100,3+100+house";
 const CLIENTS: usize = 16;

@@ -16,13 +16,7 @@ use domain::{
     rdata::A,
 };
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    nearby::ask,
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site},
-};
+use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, nearby::ask, runner::{Scene, scenes}, site::{PATIENCE, Site}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![services_are_found_while_they_are_healthy];
 

@@ -11,17 +11,12 @@ use std::{
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::{
-    runner::{Scene, scenes},
-    scale::{Cluster, solder},
-    site::unsigned,
-    support::{
+use crate::{support::{
         client::Trouble,
         follower::Follower,
         http::{Connection, Request},
         net::loudly,
-    },
-};
+    }, joining::{runner::{Scene, scenes}, scale::{Cluster, solder}, site::unsigned}};
 
 pub(crate) const SCENES: &[Scene] = scenes![watches_on_learners_outlive_their_sources];
 

@@ -5,14 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster, voters_of},
-    runner::{Scene, scenes},
-    seeds,
-    site::{Site, name},
-    support::net::loudly,
-};
+use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster, voters_of}, runner::{Scene, scenes}, seeds, site::{Site, name}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     few_boards_form_a_cluster_under_faults,

@@ -13,13 +13,7 @@ use solder::{
 };
 use tempfile::TempDir;
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    refused::{id_in, is_refused},
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site},
-};
+use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, refused::{id_in, is_refused}, runner::{Scene, scenes}, site::{PATIENCE, Site}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     a_refused_board_does_not_use_up_the_invitation,

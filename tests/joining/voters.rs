@@ -7,14 +7,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{
-    invited::{first_board, listed_with},
-    judge::{Book, is_one_cluster},
-    losses::is_voter,
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site, Status, unsigned},
-    support::net::loudly,
-};
+use crate::{support::net::loudly, joining::{invited::{first_board, listed_with}, judge::{Book, is_one_cluster}, losses::is_voter, runner::{Scene, scenes}, site::{PATIENCE, Site, Status, unsigned}}};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     the_number_of_voters_is_limited,

@@ -5,13 +5,7 @@ use std::os::unix::net::UnixDatagram;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{
-    invited::first_board,
-    judge::{Book, is_one_cluster, voters_of},
-    runner::{Scene, scenes},
-    site::{PATIENCE, Site},
-    together::VOTERS_MAX,
-};
+use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster, voters_of}, runner::{Scene, scenes}, site::{PATIENCE, Site}, together::VOTERS_MAX}};
 
 pub(crate) const SCENES: &[Scene] = scenes![a_waiting_board_tells_clients_and_the_service_manager];
 

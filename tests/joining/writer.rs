@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{judge::Book, site::Site, support::client::Client};
+use crate::{support::client::Client, joining::{judge::Book, site::Site}};
 
 /// After this time without an answer, the client tries another board.
 const HASTE: Duration = Duration::from_secs(1);

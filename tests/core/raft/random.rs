@@ -5,7 +5,7 @@
 //! `SEED=n cargo test --test raft random` repeats one run, and `SEEDS=a..b` makes several. `BUG=AckBeforeSync` looks only for
 //! that deliberate bug.
 
-use crate::seeds;
+use crate::support::seeds;
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder::raft::{Envelope, Options, Ready, Role};
@@ -13,7 +13,7 @@ use solder::types::{
     Bug, Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term,
 };
 
-use crate::board::{Board, Disk};
+use crate::raft::board::{Board, Disk};
 
 const STEPS: u32 = 4_000;
 /// Each deliberate bug that a few seeds can reveal must be found within this many runs. The rarer ones (entries of an older term

@@ -42,10 +42,7 @@ use solder::types::{
     ProposalId, Start, Starts, Term,
 };
 
-use crate::{
-    board::{Board, Disk, Store},
-    words,
-};
+use crate::{raft::{board::{Board, Disk, Store}, words}};
 
 type Told = Result<(), Box<dyn Error>>;
 

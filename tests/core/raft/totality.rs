@@ -6,7 +6,7 @@ use solder::types::{
     Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term,
 };
 
-use crate::board::{Board, Disk, Store};
+use crate::raft::board::{Board, Disk, Store};
 
 const HELD_BYTES_MAX: u64 = 4_000;
 

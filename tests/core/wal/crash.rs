@@ -6,10 +6,7 @@ use solder::{
     wal::{Faults, Options, Record, Recovered, Twin, Wal, WalError},
 };
 
-use crate::{
-    seeds,
-    support::{Model, entry, hard_state, members, open, options},
-};
+use crate::{support::seeds, wal::fixture::{Model, entry, hard_state, members, open, options}};
 
 /// A board with its restarts.
 struct Board {

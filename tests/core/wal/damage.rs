@@ -15,7 +15,7 @@ use solder::{
     wal::{Disk, Faults, Options, Plan, Record, Recovered, Slot, Twin, WalError},
 };
 
-use crate::support::{Model, entry, hard_state, members, open, options};
+use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
 
 const BLOCK: usize = 4096;
 

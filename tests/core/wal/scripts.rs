@@ -11,7 +11,7 @@ use solder::{
     wal::{Faults, Inspector, Known, Options, Plan, Record, Recovered, Slot, Twin, Wal},
 };
 
-use crate::support::{members, options};
+use crate::wal::fixture::{members, options};
 
 type Outcome = Result<String, Box<dyn Error>>;
 

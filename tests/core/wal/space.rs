@@ -5,7 +5,7 @@ use solder::{
     wal::{Faults, Options, Record, SPARES_MAX, Slot, Twin, WalError},
 };
 
-use crate::support::{Model, entry, hard_state, members, open, options};
+use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
 
 const SEGMENT: u64 = 5 * 4096;
 

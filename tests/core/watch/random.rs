@@ -4,7 +4,7 @@
 //!
 //! `SEED=n cargo test --test watch random` repeats one run, and `SEEDS=n` makes that many.
 
-use crate::seeds;
+use crate::support::seeds;
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use solder::{
@@ -12,10 +12,7 @@ use solder::{
     watch::{Message, News, Options, StreamId, WatchId, WatchRequest},
 };
 
-use crate::{
-    script::of_message,
-    world::{Handle, World},
-};
+use crate::{watch::{script::of_message, world::{Handle, World}}};
 
 const STEPS: u32 = 2000;
 

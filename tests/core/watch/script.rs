@@ -23,7 +23,7 @@ use solder::{
     watch::{Interest, Message, News, Options, Scan, StreamId, WatchId, WatchRequest},
 };
 
-use crate::world::{Handle, Report, World};
+use crate::watch::world::{Handle, Report, World};
 
 type Said = Result<String, Box<dyn Error>>;
 

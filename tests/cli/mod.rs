@@ -1,0 +1,27 @@
+//! The client commands: their output compared with recorded answers of etcd, how they change endpoints, and how they work with a
+//! running server.
+
+mod access;
+mod board;
+mod commands;
+mod disks;
+mod hanging;
+mod held;
+mod join;
+mod lamp;
+mod leases;
+mod locks;
+mod mirror;
+mod moves;
+mod queue;
+mod recorded;
+mod render;
+mod restore;
+mod running;
+mod scripted;
+mod services;
+mod settings;
+mod terminal;
+mod typed;
+mod users;
+mod wear;

@@ -1,0 +1,121 @@
+//! Changes of the member table.
+
+use std::collections::BTreeSet;
+
+use solder::{
+    peer::{Options, PeerTable, Refusal},
+    types::{EntryId, NodeId, Start},
+};
+
+use crate::cluster::peer::fixture::{Board, options, run, until};
+
+#[test]
+fn a_removed_member_is_told_and_stays_out() {
+    run(|executor| async move {
+        let (one, two, three) =
+            (Board::start(&executor, 1), Board::start(&executor, 2), Board::start(&executor, 3));
+        one.keeps(&[&two, &three]);
+        two.keeps(&[&one]);
+        three.knows(&[&one]);
+        one.reaches(&two).await;
+        two.reaches(&one).await;
+        one.reaches(&three).await;
+        let connections = one.figures(3).connections;
+        let removed = BTreeSet::from([NodeId(2)]);
+        let peer_table = PeerTable {
+            members: vec![three.address(true)],
+            removed,
+            takes_guests: true,
+            ..PeerTable::default()
+        };
+        one.peers.set_members(peer_table);
+        one.heartbeat(2, 1);
+        until("the member is refused", || two.refusals() == [(1, Refusal::Removed)]).await;
+        assert_eq!((one.lost(), two.lost()), (vec![], vec![]));
+        until("its attempts are refused", || two.figures(1).dials_failed > 2).await;
+        assert!(one.peers.totals().refused > 2);
+        assert_eq!(two.refusals().len(), 1, "told once");
+        one.reaches(&three).await;
+        assert_eq!(one.figures(3).connections, connections, "other connections are not affected");
+    });
+}
+
+#[test]
+fn a_member_that_is_no_longer_in_the_table_is_told() {
+    run(|executor| async move {
+        let (one, two) = (Board::start(&executor, 1), Board::start(&executor, 2));
+        one.knows(&[&two]);
+        two.keeps(&[&one]);
+        one.reaches(&two).await;
+        one.knows(&[]);
+        until("the member is refused", || two.refusals() == [(1, Refusal::NotMember)]).await;
+        one.knows(&[&two]);
+        one.reaches(&two).await;
+        two.reaches(&one).await;
+    });
+}
+
+#[test]
+fn a_member_changes_its_address() {
+    run(|executor| async move {
+        let (one, two) = (Board::start(&executor, 1), Board::start(&executor, 2));
+        one.keeps(&[&two]);
+        one.reaches(&two).await;
+        let moved = Board::start_at(&executor, options(2), "http://127.0.0.1:0");
+        // The existing connection stays.
+        let connections = one.figures(2).connections;
+        one.keeps(&[&moved]);
+        one.reaches(&two).await;
+        assert_eq!(one.figures(2).connections, connections);
+        two.peers.stop().await;
+        one.reaches(&moved).await;
+    });
+}
+
+/// Its address in the table is wrong, or it is in no table yet. It gets answers on the connection that it made itself.
+#[test]
+fn an_unreachable_member_is_answered_on_its_own_connection() {
+    run(|executor| async move {
+        let (one, two) = (Board::start(&executor, 1), Board::start(&executor, 2));
+        one.peers.set_members(PeerTable { takes_guests: true, ..PeerTable::default() });
+        two.keeps(&[&one]);
+        two.reaches(&one).await;
+        one.reaches(&two).await;
+        assert_eq!(one.peers.figures().len(), 1);
+        // The member is added to the table.
+        one.keeps(&[&two]);
+        one.reaches(&two).await;
+        assert_eq!(one.figures(2).connections, [1, 0]);
+        // A leader whose table lacks it ends the connection.
+        one.knows(&[]);
+        until("the member is refused", || two.refusals() == [(1, Refusal::NotMember)]).await;
+    });
+}
+
+#[test]
+fn changes_of_voters_and_older_storage_are_sent_at_once() {
+    run(|executor| async move {
+        let start = |id: u64| {
+            let options = Options { start: Start { number: 1, mark: id }, ..options(id) };
+            Board::start_at(&executor, options, "http://127.0.0.1:0")
+        };
+        let (one, two) = (start(1), start(2));
+        one.keeps(&[&two]);
+        two.keeps(&[&one]);
+        until("connected", || one.is_connected(2) && two.is_connected(1)).await;
+        let told = |board: &Board| board.last_memory(1).map(|memory| (memory.is_of_two, memory.is_old));
+        until("greeted", || told(&two) == Some((false, false))).await;
+        let log_end = EntryId::new(3, 7);
+        one.peers.set_standing(log_end, Some([NodeId(1), NodeId(2)]), false);
+        until("it is one of two voters", || told(&two) == Some((true, false))).await;
+        assert_eq!(two.last_memory(1).map(|memory| memory.last), Some(log_end));
+        one.peers.set_standing(log_end, None, true);
+        until("there are more voters, and the other one does not vote", || told(&two) == Some((false, true)))
+            .await;
+        assert_eq!(
+            one.figures(2).connections[0],
+            two.figures(1).connections[0],
+            "no connection was made for it"
+        );
+    });
+}

@@ -1,0 +1,345 @@
+//! How boards start: as a new cluster, as a further member, after a lost majority, from a snapshot. And which boards are refused,
+//! with which messages.
+
+
+mod boards;
+mod demo;
+mod empty;
+
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+
+use boards::{Boards, solder, until};
+use serde_json::json;
+
+const EXISTING: &str = "--initial-cluster-state=existing";
+
+/// The same, as it stands in the message.
+const EXISTING_WORDS: &str = "--initial-cluster-state existing";
+
+#[test]
+fn a_fourth_board_joins_votes_and_is_removed() {
+    let mut boards = Boards::new(&["a", "b", "c", "d"]);
+    let (three, all) = (["a", "b", "c"], ["a", "b", "c", "d"]);
+    three.iter().for_each(|name| boards.launch(name, &three, &[]));
+    boards.put("a", "before", "1");
+
+    boards.launch("d", &all, &[EXISTING]);
+    let text = boards.refused("d");
+    let advice = format!("`solder member add d --peer-urls={}` first", boards.peer_url("d"));
+    assert!(text.contains("error validating peerURLs") && text.contains(&advice), "{text}");
+
+    let id = boards.add("a", "d", true);
+    boards.launch("d", &three[1..], &[EXISTING]);
+    let text = boards.refused("d");
+    assert!(text.contains("couldn't find local name \"d\""), "{text}");
+    boards.launch("d", &["a", "d"], &[EXISTING]);
+    let text = boards.refused("d");
+    assert!(text.contains("member count is unequal: it has 4, --initial-cluster names 2"), "{text}");
+
+    boards.launch("d", &all, &[EXISTING]);
+    let serializable = json!({"key": "YmVmb3Jl", "serializable": true});
+    until("the learner has it", || boards.ask("d", "/v3/kv/range", &serializable)["count"] == "1");
+    let answer = boards.client("d").put(b"k", b"v");
+    assert!(format!("{answer:?}").contains("rpc not supported for learner"), "{answer:?}");
+    let file = boards.home("d").join("snapshot");
+    let endpoint = format!("--endpoints={}", boards.client("d").address());
+    solder(&["snapshot", "save", file.to_str().expect("text"), &endpoint]);
+
+    boards.ask("b", "/v3/cluster/member/promote", &json!({"ID": id.to_string()}));
+    boards.put("d", "after", "2");
+    until("d is in the member list", || boards.members("d").get("d") == Some(&id));
+
+    // Restarts need none of the flags.
+    boards.stop("d");
+    boards.launch_with("d", &[]);
+    assert_eq!(boards.get("d", "after").as_deref(), Some("2"));
+    until("it has its name", || boards.members("a").get("d") == Some(&id));
+
+    boards.ask("a", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
+    let text = boards.refused("d");
+    assert!(text.contains("was removed from the cluster") && text.contains(EXISTING_WORDS), "{text}");
+    boards.launch("d", &all, &[]);
+    let text = boards.refused("d");
+    assert!(text.contains("was removed from the cluster"), "{text}");
+    boards.put("a", "without", "3");
+}
+
+/// If the first leader needed an election timeout, that would be most of a minute here. But a new cluster, and one after a power
+/// cut, has a leader as soon as a majority is there.
+#[test]
+fn the_first_leader_needs_no_timeout() {
+    let all = ["a", "b", "c"];
+    let slow = ["--heartbeat-interval=500", "--election-timeout=50000"];
+    let mut boards = Boards::new(&all);
+    for round in 0..2 {
+        let begun = Instant::now();
+        all.iter().for_each(|name| boards.launch(name, &all, &slow));
+        all.iter().for_each(|name| boards.serves(name));
+        let took = begun.elapsed();
+        assert!(took < Duration::from_secs(30), "round {round}: after {took:?}\n{}", boards.log("a"));
+        all.iter().for_each(|name| boards.kill(name));
+    }
+}
+
+/// From one member to three: each is added and then started, as in etcd's guide.
+#[test]
+fn one_becomes_three() {
+    let mut boards = Boards::new(&["a", "b", "c"]);
+    boards.launch("a", &["a"], &[]);
+    boards.put("a", "k", "v");
+    boards.add("a", "b", false);
+    // A put now waits for the second board.
+    boards.launch("b", &["a", "b"], &[EXISTING]);
+    boards.put("b", "two", "1");
+    // The next board can be added once the second has been connected for a while.
+    boards.add("a", "c", false);
+    boards.put("a", "two of three", "1");
+    boards.launch("c", &["a", "b", "c"], &[EXISTING]);
+    assert_eq!(boards.get("c", "k").as_deref(), Some("v"));
+    until("all members are in the member list", || boards.members("c").len() == 3);
+    boards.kill("a");
+    boards.put("c", "without the first", "1");
+}
+
+#[test]
+fn a_wiped_disk_is_refused_by_the_asked_members() {
+    let all = ["a", "b", "c"];
+    let mut boards = Boards::founded(&all);
+    boards.put("a", "k", "v");
+    let id = boards.members("a")["c"];
+    boards.kill("c");
+    boards.wipe("c");
+    for state in ["--initial-cluster-state=new", EXISTING] {
+        boards.launch("c", &all, &[state]);
+        let text = boards.refused("c");
+        let wanted = format!("member c ({id:x}) has already been bootstrapped");
+        assert!(text.contains(&wanted) && text.contains("`solder member remove"), "{text}");
+        assert!(!boards.data_dir("c").exists(), "nothing is left behind");
+    }
+    boards.ask("a", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
+    boards.launch("c", &all, &[]);
+    let text = boards.refused("c");
+    assert!(text.contains("was removed from the cluster"), "{text}");
+    boards.add("a", "c", true);
+    boards.launch("c", &all, &[EXISTING]);
+    until("c serves", || boards.members("a").contains_key("c"));
+}
+
+/// The wiped board starts first, so it can ask no member. Its peers still recognize that it has other data than before.
+#[test]
+fn a_wiped_disk_is_refused_by_its_peers() {
+    let all = ["a", "b", "c"];
+    let mut boards = Boards::founded(&all);
+    boards.put("a", "k", "v");
+    until("all members are in the member list", || boards.members("b").keys().eq(all.iter()));
+    all.iter().for_each(|name| boards.kill(name));
+    boards.wipe("c");
+    boards.launch("c", &all, &[]);
+    // It listens, and has formed the cluster that it was configured for.
+    until("begun", || boards.data_dir("c").join("member.toml").exists());
+    boards.launch("a", &all, &[]);
+    boards.launch("b", &all, &[]);
+    let text = boards.refused("c");
+    assert!(text.contains("has already been bootstrapped, with other data than this board has"), "{text}");
+    assert_eq!(boards.get("b", "k").as_deref(), Some("v"));
+}
+
+/// This board asked no member when it formed its cluster, and asks none now. The others, which it no longer knows, tell it.
+#[test]
+fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
+    let all = ["a", "b", "c"];
+    let mut boards = Boards::new(&all);
+    boards.launch("a", &["a"], &[]);
+    boards.put("a", "k", "v");
+    boards.add("a", "b", false);
+    boards.launch("b", &["a", "b"], &[EXISTING]);
+    boards.put("b", "two", "1");
+    boards.add("a", "c", false);
+    boards.launch("c", &all, &[EXISTING]);
+    until("all members are in the member list", || boards.members("c").keys().eq(all.iter()));
+    boards.kill("a");
+    boards.wipe("a");
+    let refused = |boards: &mut Boards| {
+        let text = boards.refused("a");
+        assert!(
+            text.contains("has already been bootstrapped, with other data than this board has"),
+            "{text}"
+        );
+        assert!(text.contains("`solder member remove") && text.contains(EXISTING_WORDS), "{text}");
+    };
+    // This happens at each start.
+    for _ in 0..2 {
+        boards.launch("a", &["a"], &[]);
+        refused(&mut boards);
+    }
+    // A member that was unreachable tells it, too, once it has applied something.
+    boards.stop("b");
+    boards.stop("c");
+    boards.wipe("a");
+    boards.launch("a", &["a"], &[]);
+    boards.put("a", "k", "anew");
+    boards.launch("b", &all, &[]);
+    boards.launch("c", &all, &[]);
+    refused(&mut boards);
+    assert_eq!(boards.get("b", "k").as_deref(), Some("v"));
+    boards.put("c", "without the first", "1");
+    // Follows the advice of the message.
+    let id = boards.members("b")["a"];
+    boards.ask("b", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
+    boards.wipe("a");
+    boards.add("b", "a", false);
+    boards.launch("a", &all, &[EXISTING]);
+    assert_eq!(boards.get("a", "k").as_deref(), Some("v"));
+}
+
+/// A single other board may be wrong about an address or the cluster, so it must not end a board that has data to lose.
+#[test]
+fn a_first_board_is_not_ended_by_a_peer_without_majority() {
+    let mut boards = Boards::new(&["a", "b"]);
+    boards.launch("a", &["a"], &[]);
+    boards.put("a", "k", "v");
+    boards.add("a", "b", false);
+    boards.launch("b", &["a", "b"], &[EXISTING]);
+    until("both members are in the member list", || boards.members("b").keys().eq(["a", "b"]));
+    // A killed board does not know which entries of its log are committed, until there is a majority again.
+    boards.stop("b");
+    boards.kill("a");
+    boards.wipe("a");
+    boards.launch("a", &["a"], &[]);
+    boards.put("a", "k", "anew");
+    boards.launch("b", &["a", "b"], &[EXISTING]);
+    until("a has ignored b", || boards.log("a").contains("ignoring member"));
+    boards.put("a", "more", "1");
+    assert_eq!(boards.get("a", "k").as_deref(), Some("anew"));
+    // A board without data to lose ends.
+    boards.kill("a");
+    boards.wipe("a");
+    boards.launch("a", &["a"], &[]);
+    let text = boards.refused("a");
+    assert!(text.contains("has already been bootstrapped, with other data than this board has"), "{text}");
+}
+
+#[test]
+fn a_joining_board_asks_over_tls() {
+    let (three, all) = (["a", "b", "c"], ["a", "b", "c", "d"]);
+    let mut boards = Boards::secured(&all);
+    three.iter().for_each(|name| boards.launch(name, &three, &[]));
+    boards.put("a", "k", "v");
+    boards.add("b", "d", false);
+    // With certificates of another CA, neither side trusts the other.
+    let flags = boards.flags();
+    boards.certify();
+    boards.launch("d", &all, &[EXISTING]);
+    until("it says why", || boards.log("d").contains("need certificates of one CA"));
+    assert!(!boards.data_dir("d").exists(), "the board made a data directory without knowing its id");
+    boards.kill("d");
+    boards.set_flags(flags);
+    boards.launch("d", &all, &[EXISTING]);
+    assert_eq!(boards.get("d", "k").as_deref(), Some("v"));
+    until("all members are in the member list", || boards.members("d").keys().eq(all.iter()));
+
+    // Boards that form a cluster ask, too.
+    boards.kill("d");
+    boards.wipe("d");
+    boards.launch("d", &all, &["--initial-cluster-state=new"]);
+    let text = boards.refused("d");
+    assert!(text.contains("cluster ID mismatch") || text.contains("already been bootstrapped"), "{text}");
+}
+
+#[test]
+fn a_board_with_a_different_initial_cluster_is_refused() {
+    let mut boards = Boards::new(&["a", "b"]);
+    boards.launch("a", &["a"], &[]);
+    boards.put("a", "k", "v");
+    boards.launch("b", &["a", "b"], &[]);
+    let text = boards.refused("b");
+    assert!(text.contains("cluster ID mismatch") && text.contains(EXISTING_WORDS), "{text}");
+    boards.launch("b", &["b"], &[EXISTING]);
+    let text = boards.refused("b");
+    assert!(text.contains("names no other member"), "{text}");
+}
+
+#[test]
+fn a_changed_name_is_accepted_and_changed_peer_urls_are_not() {
+    let mut boards = Boards::founded(&["a"]);
+    boards.put("a", "k", "v");
+    boards.stop("a");
+    let url = "http://127.0.0.1:1";
+    boards.launch_with("a", &["--name=b", &format!("--initial-advertise-peer-urls={url}"), EXISTING]);
+    assert_eq!(boards.get("a", "k").as_deref(), Some("v"));
+    until("the cluster knows its new name", || boards.members("a").contains_key("b"));
+    let log = boards.log("a");
+    assert!(log.contains("this board's name is b from now on, not a"), "{log}");
+    assert!(log.contains(&format!("--initial-advertise-peer-urls={url} is ignored")), "{log}");
+}
+
+#[test]
+fn a_lost_majority() {
+    let all = ["a", "b", "c"];
+    let mut boards = Boards::founded(&all);
+    boards.put("a", "k", "v");
+    assert_eq!(boards.get("b", "k").as_deref(), Some("v"));
+    let old = boards.cluster_id("b");
+    all.iter().for_each(|name| boards.kill(name));
+    boards.wipe("c");
+
+    // The board has no majority, but a snapshot of it can still be saved.
+    boards.launch("b", &all, &[]);
+    let file = boards.home("b").join("snapshot");
+    let endpoint = format!("--endpoints={}", boards.client("b").address());
+    until("b answers", || boards.client("b").call("/v3/cluster/member/list", &json!({})).is_ok());
+    let saved = solder(&["snapshot", "save", file.to_str().expect("text"), &endpoint]);
+    assert!(saved.contains("Snapshot saved"), "{saved}");
+    boards.stop("b");
+
+    boards.launch("b", &all, &["--force-new-cluster"]);
+    assert_eq!(boards.get("b", "k").as_deref(), Some("v"));
+    boards.put("b", "alone", "1");
+    assert_ne!(boards.cluster_id("b"), old);
+    assert_eq!(boards.members("b").keys().collect::<Vec<_>>(), ["b"]);
+    let log = boards.log("b");
+    assert!(log.contains("--force-new-cluster: this board's data ends at term"), "{log}");
+
+    // The flag was left in the unit file, and the second of the old members comes back.
+    boards.stop("b");
+    boards.launch("b", &all, &["--force-new-cluster"]);
+    boards.launch("a", &all, &[]);
+    assert_eq!(boards.get("b", "alone").as_deref(), Some("1"));
+    until("refused", || boards.log("a").contains("belongs to cluster"));
+    assert!(boards.client("a").put(b"k", b"old").is_err(), "it has no majority");
+    boards.kill("a");
+    boards.wipe("a");
+    boards.add("b", "a", true);
+    boards.launch("a", &["a", "b"], &[EXISTING]);
+    until("a serves", || boards.members("b").contains_key("a"));
+}
+
+#[test]
+fn one_snapshot_restores_three_members() {
+    let mut boards = Boards::founded(&["a"]);
+    boards.put("a", "k", "v");
+    let scratch = tempfile::tempdir().expect("a directory");
+    let file = scratch.path().join("snapshot");
+    let file = file.to_str().expect("text");
+    solder(&["snapshot", "save", file, &format!("--endpoints={}", boards.client("a").address())]);
+    boards.kill("a");
+
+    let all = ["x", "y", "z"];
+    let mut boards = Boards::new(&all);
+    for name in all {
+        fs::create_dir(boards.home(name)).expect("a directory");
+        let data_dir = format!("--data-dir={}", boards.data_dir(name).display());
+        let cluster = format!("--initial-cluster={}", boards.cluster(&all));
+        let url = format!("--initial-advertise-peer-urls={}", boards.peer_url(name));
+        let (name, token) = (format!("--name={name}"), "--initial-cluster-token=again");
+        solder(&["snapshot", "restore", file, &data_dir, &name, &cluster, &url, token]);
+    }
+    all.iter().for_each(|name| boards.launch(name, &all, &[]));
+    assert_eq!(boards.get("z", "k").as_deref(), Some("v"));
+    boards.put("x", "new", "1");
+    assert_eq!(boards.get("y", "new").as_deref(), Some("1"));
+    until("all members are in the member list", || boards.members("z").keys().eq(all.iter()));
+}

@@ -1,0 +1,22 @@
+//! The log on a simulated disk: crashes, damage at every byte, full and failing disks. `tests/wal_files` has real files.
+
+
+mod crash;
+mod damage;
+mod scripts;
+mod space;
+mod fixture;
+
+use solder::types::Index;
+
+use crate::wal::fixture::Model;
+
+impl Model {
+    /// The content without the entries up to `applied`, which the store has.
+    pub(crate) fn beyond(&self, applied: u64) -> Model {
+        let (old, new): (Vec<_>, Vec<_>) =
+            self.entries.iter().cloned().partition(|entry| entry.index() <= Index(applied));
+        let start = old.last().map_or(self.start, |entry| entry.id);
+        Model { hard_state: self.hard_state, start, entries: new }
+    }
+}

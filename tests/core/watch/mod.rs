@@ -1,0 +1,6 @@
+//! Watches: golden scripts (`tests/scripts/watch`), and random runs compared with a simple model.
+
+
+mod random;
+mod script;
+mod world;

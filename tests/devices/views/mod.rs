@@ -1,0 +1,78 @@
+//! One judge for all views of the devices: three boards with simulated lines, to which random things happen.
+//!
+//! ```text
+//!   seed --> Run --step--> boards, broker       commands, presses, settings, kill -9, SIGSTOP, restarts
+//!             |                  |
+//!             '--> Model         '--> Views     cables, keys, `gpio list`, `GET /devices`, the page, pigpio's protocol, MQTT
+//!                    '------ judge ------'      at each quiet moment, device by device
+//! ```
+//!
+//! `SEED=7` repeats the steps of a run, and `SEEDS=0..1000` makes many. `STEPS=100` is the length of a run, and `TRACE=1` prints each step as
+//! it happens. `HOME_ASSISTANT=path/to/ha` also asks a real Home Assistant.
+
+use crate::support::seeds;
+use crate::support;
+
+pub mod boards;
+pub mod broker;
+pub mod home_assistant;
+pub mod judge;
+pub mod model;
+pub mod run;
+pub mod views;
+
+use std::{
+    env,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Mutex,
+    thread,
+};
+
+use crate::{support::server::is_etcd, devices::views::run::Run};
+
+/// So few that they take a minute.
+const STEPS: usize = 14;
+
+/// Runs mostly wait for elections and leases.
+const AT_A_TIME: usize = 3;
+
+#[test]
+fn all_views_agree() {
+    if is_etcd() {
+        return;
+    }
+    if !broker::is_installed() {
+        return support::net::loudly("SKIPPED: tests/device_views needs mosquitto, which is not installed");
+    }
+    let steps = env::var("STEPS").map_or(STEPS, |steps| steps.parse().expect("STEPS is a number"));
+    let seeds = Mutex::new(seeds::asked_for(0..3));
+    let failed = Mutex::new(Vec::new());
+    // One Home Assistant can follow one run.
+    let at_a_time = if home_assistant::script().is_some() { 1 } else { AT_A_TIME };
+    thread::scope(|scope| {
+        for _ in 0..at_a_time {
+            scope.spawn(|| {
+                while let Some(seed) = { seeds.lock().expect("no panic holds it").next() } {
+                    let run = AssertUnwindSafe(|| Run::new(seed).go(steps));
+                    let ended =
+                        catch_unwind(run).unwrap_or_else(|_| Err("the test itself has failed".to_owned()));
+                    if let Err(why) = ended {
+                        println!(
+                            "{why}\n\nagain: SEED={seed} STEPS={steps} cargo test --test device_views\n"
+                        );
+                        failed.lock().expect("no panic holds it").push(seed);
+                    }
+                }
+            });
+        }
+    });
+    let failed = failed.into_inner().expect("no panic holds it");
+    assert!(failed.is_empty(), "these seeds have failed: {failed:?}");
+}
+
+#[test]
+fn a_wrong_message_at_the_broker_is_noticed() {
+    if !is_etcd() && broker::is_installed() && home_assistant::script().is_none() {
+        Run::new(0).notices_a_wrong_message().unwrap_or_else(|why| panic!("{why}"));
+    }
+}

@@ -1,0 +1,116 @@
+//! Tests boards that become one cluster with the help of a URL. Each board is a real process with its own network card, address
+//! and host name.
+//!
+//! ```text
+//!   together  N boards with one discovery URL; in any order, killed, restarted and cut off meanwhile
+//!   founder   the same, but the board that founds the cluster dies at each step
+//!   invited   one board that ran alone, and the others with the URL that it prints
+//!   crowd     many boards that join later, and the time that it takes
+//!   voters    how many boards vote, and from when on
+//!   losses    voters that die, come back, come back without their data; boards that were off for long
+//!   moves     addresses change: of one board, of the leader, of all
+//!   again     boards that come back with their keys and without their data
+//!   renamed   boards and devices with other names than before
+//!   replaced  boards that take the place of a dead one
+//!   refused   URLs that do not admit a board, or not yet
+//!   distrust  URLs with hosts of other clusters
+//!   hosts     the hosts of a discovery URL; strangers that use its token; boards that have data of another cluster
+//!   uses      how the uses of a token are counted; newcomers that ask again, or send invalid requests
+//!   admission boards that ask at the same moment; which members can admit boards after others are lost
+//!   doors     the inviting board: several invitations at once, its port taken
+//!   renewal   boards renew their keys
+//!   restored  a lost cluster, restored from a snapshot, with its CA's key and without
+//!   laptop    a machine that is no board, by https
+//!   nearby    members found by multicast DNS
+//!   services  services that are found by their names
+//!   networks  a board in several networks; IPv6 alone
+//!   waiting   what a board answers until it is admitted
+//!   etcds     real etcd members, which use a token of the same discovery service
+//!   sources   learners whose sources are killed and stopped
+//!   scale     what clusters of different sizes cost; run by hand
+//!                 |
+//!                 v
+//!   judge     one cluster, all members in it, an odd number of voters, all data, equal hashes, all serve
+//! ```
+//!
+//! The tests need root and `ip`. Without them, they say so and test nothing. `SEED=..` repeats the same steps (their timing, and
+//! so the result, may differ), and `ROUNDS=..` is for long runs.
+
+mod admission;
+mod again;
+mod crowd;
+mod distrust;
+mod etcds;
+mod founder;
+mod hosts;
+mod invited;
+mod inviting;
+mod judge;
+mod laptop;
+mod losses;
+mod moves;
+mod nearby;
+mod networks;
+mod refused;
+mod renamed;
+mod renewal;
+mod replaced;
+mod restored;
+mod runner;
+mod scale;
+mod services;
+mod site;
+mod sources;
+mod together;
+mod uses;
+mod voters;
+mod waiting;
+mod writer;
+
+use std::{env, ops::Range, process::ExitCode};
+
+use crate::support::net::loudly;
+
+/// The scenes that take longest come first.
+fn main() -> ExitCode {
+    let usual = [
+        together::SCENES,
+        moves::SCENES,
+        losses::SCENES,
+        renewal::SCENES,
+        replaced::SCENES,
+        renamed::SCENES,
+        restored::SCENES,
+        crowd::SCENES,
+        voters::SCENES,
+        sources::SCENES,
+        refused::SCENES,
+        invited::SCENES,
+        laptop::SCENES,
+        nearby::SCENES,
+        services::SCENES,
+        networks::SCENES,
+        waiting::SCENES,
+        founder::SCENES,
+        hosts::SCENES,
+        again::SCENES,
+        admission::SCENES,
+        inviting::SCENES,
+        uses::SCENES,
+        distrust::SCENES,
+        etcds::SCENES,
+    ];
+    runner::run(&usual, &[crowd::BY_HAND, scale::BY_HAND].concat())
+}
+
+/// The seeds of a randomized test. Before each one is used, the command that repeats it is printed.
+fn seeds(test: &str, rounds: u64) -> impl Iterator<Item = u64> {
+    let asked = |name: &str| env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    let (rounds, seed) =
+        (asked("ROUNDS").unwrap_or(rounds), asked("SEED").unwrap_or_else(|| fastrand::u64(..1 << 32)));
+    let seeds: Range<u64> = seed..seed + rounds;
+    let test = test.to_owned();
+    seeds.inspect(move |seed| {
+        loudly(&format!("{test}: again with SEED={seed} ROUNDS=1 cargo test --test joining {test}"))
+    })
+}

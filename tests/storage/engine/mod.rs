@@ -1,0 +1,10 @@
+//! A member with its threads, on a real log and a real database.
+
+mod basics;
+mod directory;
+mod founding;
+mod queues;
+mod refound;
+mod fixture;
+mod trouble;
+mod watching;
