@@ -116,7 +116,7 @@ pub(super) const KEYS: &[Key] = table! {
         Member "config-file" "FILE" = "": "Settings in TOML, under the names of the flags; flags and environment variables go before it";
         Member "name" "NAME" = "": "Human-readable name of this member; default: the host's name";
         Member "data-dir" "DIR" = "":
-            "Directory of this member's data; default: systemd's StateDirectory, else NAME.solder, and default.solder without a name";
+            "Data directory; default: $STATE_DIRECTORY (set by systemd and the container image), else NAME.solder or default.solder";
         Member "listen-client-urls" "URLS" = "http://127.0.0.1:2379": "Addresses on which clients are served";
         Member "advertise-client-urls" "URLS" = "": "Client URLs to publish to the cluster; default: those of --listen-client-urls";
         Clients "cert-file" "FILE" = "":

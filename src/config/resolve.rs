@@ -307,18 +307,22 @@ fn data_dir(reading: &mut Reading<'_>, name: &str) -> Result<PathBuf, String> {
     Ok(path)
 }
 
-/// Earlier versions treated `~` and quotation marks as part of the name. If the data is in such a directory, it is used there.
+/// Finds an existing store to use instead of an empty `data_dir`: a path with a literal `~` or quotation marks, or a container's
+/// `NAME.solder` outside `STATE_DIRECTORY`.
 fn data_dir_before(reading: &Reading<'_>, name: &str, data_dir: &Path) -> Option<PathBuf> {
-    let directory = &reading.surroundings.directory;
+    let Surroundings { directory, environment, .. } = reading.surroundings;
     let as_written = |key| reading.written.value(key).as_written;
     let role = reading.written.role;
-    let before = match reading.is_given("data-dir") {
-        true => as_written("data-dir"),
-        false if data_dir == directory.join(role.data_dir(name)) => role.data_dir(&as_written("name")),
-        false => return None,
+    // The systemd unit sets both variables. It must not adopt a store that someone created in `/`.
+    let is_service =
+        ["STATE_DIRECTORY", "CONFIGURATION_DIRECTORY"].iter().all(|key| environment.contains_key(*key));
+    let candidates = match (reading.is_given("data-dir"), reading.is_given("name")) {
+        (true, _) => vec![as_written("data-dir")],
+        _ if is_service => return None,
+        (false, true) => vec![role.data_dir(name), role.data_dir(&as_written("name"))],
+        (false, false) => vec![role.data_dir(DEFAULT_NAME)],
     };
-    let before = directory.join(before);
-    (before != data_dir && has_data(&before) && !has_data(data_dir)).then_some(before)
+    candidates.iter().map(|path| directory.join(path)).find(|path| has_data(path) && !has_data(data_dir))
 }
 
 fn has_data(directory: &Path) -> bool {
