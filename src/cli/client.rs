@@ -11,7 +11,7 @@ use super::{
 
 #[derive(Subcommand)]
 pub(super) enum Command {
-    /// Show how boards, devices and services are, and what to do.
+    /// Show the health of boards, devices and services.
     Status,
     /// Get keys.
     Get(get::Arguments),
@@ -21,7 +21,7 @@ pub(super) enum Command {
     Del(del::Arguments),
     /// List keys as a tree.
     Ls(ls::Arguments),
-    /// Run several operations atomically, on conditions
+    /// Run a conditional transaction
     ///
     /// The input has three parts, each ended by an empty line:
     ///   1. conditions, one on each line
@@ -40,79 +40,81 @@ pub(super) enum Command {
     /// (create, mod, version, value, lease) by =, !=, < or >.
     #[command(verbatim_doc_comment)]
     Txn(txn::Arguments),
-    /// Print changes of keys as they happen.
+    /// Watch keys for changes.
     Watch(watch::Arguments),
-    /// Leases: their keys are deleted unless a client keeps the lease alive.
+    /// Manage leases, which delete their keys when they expire.
     #[command(subcommand)]
     Lease(lease::Command),
-    /// Hold a lock, until this is stopped or while a command runs
+    /// Hold a lock until interrupted, or while a command runs
     ///
     ///   solder lock backup -- rsync -a /srv/ nas:/srv/
     ///
-    /// Of all that name the same lock, one has it at a time. Others wait in the order in which they came. The exit status is the
-    /// command's. Without a command the lock's key and its fencing revision are printed.
+    /// Only one client holds a lock at a time. Other clients wait in order of arrival. Solder exits with the command's status.
+    /// Without a command, Solder prints the lock's key and fencing revision.
     #[command(verbatim_doc_comment)]
     Lock(lock::Arguments),
-    /// Take part in an election, and lead until this is stopped.
+    /// Campaign in an election and lead until interrupted.
     Elect(elect::Arguments),
-    /// Queues of jobs, of which each is done by one taker.
+    /// Use job queues: each job goes to one worker.
     #[command(subcommand)]
     Queue(queue::Command),
-    /// Make a file from a template and keys, and reload its program whenever it changes
+    /// Render a file from a template and keys, and keep it up to date
     ///
     ///   solder render site.conf.j2 /etc/nginx/conf.d/site.conf --check 'nginx -t' --reload 'systemctl reload nginx'
     ///
-    /// If the check or the reload fails, the old file is put back, and the change is tried again with growing pauses.
+    /// If the check or the reload fails, Solder restores the old file and retries with backoff.
     /// `solder render @FILE` reads the arguments from a file.
     #[command(verbatim_doc_comment)]
     Render(render::Arguments),
-    /// Copy keys from another cluster, Solder or etcd, once or for as long as this runs
+    /// Copy keys from another Solder or etcd cluster, once or continuously
     ///
     ///   solder mirror http://etcd:2379 --once
     ///   solder mirror https://cabin.example:2379 --prefix settings/
     ///
-    /// It continues where it was after any break. `solder mirror @FILE` reads the arguments from a file.
+    /// The mirror resumes after an interruption. `solder mirror @FILE` reads the arguments from a file.
     #[command(verbatim_doc_comment)]
     Mirror(mirror::Arguments),
     /// Delete the history of keys up to a revision.
     Compaction(cluster::Compaction),
     /// Return unused disk space to the system.
     Defrag(endpoint::Defrag),
-    /// Health and status of the endpoints.
+    /// Show the health and status of endpoints.
     Endpoint(endpoint::Arguments),
-    /// Alarms.
+    /// List or clear alarms.
     #[command(subcommand)]
     Alarm(cluster::Alarm),
-    /// The members of the cluster.
+    /// List, add, update or remove members.
     #[command(subcommand)]
     Member(member::Command),
-    /// Settings that hold for all members of the cluster.
+    /// Show or change cluster-wide settings.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
-    /// Make a URL by which boards join the cluster: run 'solder serve --discovery URL' on each.
+    /// Create an invite URL for new boards
+    ///
+    /// On each new board, run 'sudo solder join' or 'solder serve --discovery URL'.
     Invite(invite::Arguments),
-    /// URLs by which a laptop, a phone or another machine uses the store.
+    /// Manage access tokens for laptops, phones and other machines.
     #[command(subcommand)]
     Access(access::Command),
-    /// Enable or disable authentication, by which every client needs a user or an access.
+    /// Enable or disable authentication for all clients.
     #[command(subcommand)]
     Auth(users::Auth),
-    /// Users: names with a password and roles.
+    /// Manage users and their passwords.
     #[command(subcommand)]
     User(users::User),
-    /// Roles: what users may read and write.
+    /// Manage roles and their permissions.
     #[command(subcommand)]
     Role(users::Role),
-    /// Inputs and outputs of all boards: lamps, relays, buttons.
+    /// Read and switch lamps, relays and buttons on any board.
     #[cfg(feature = "gpio")]
     #[command(subcommand)]
     Gpio(gpio::Command),
-    /// Services by name: what runs on which board, and how it is.
+    /// Register services and find them by name.
     #[command(subcommand)]
     Service(service::Command),
     /// Make another member the leader.
     MoveLeader(cluster::MoveLeader),
-    /// Snapshots of the whole store.
+    /// Save, inspect or restore snapshots.
     #[command(subcommand)]
     Snapshot(snapshot::Command),
     /// Print the version.

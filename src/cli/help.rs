@@ -7,17 +7,24 @@ use clap::{Arg, Args, Command, ValueHint, builder::PossibleValuesParser};
 use super::{Failure, Output};
 use crate::config::Profile;
 
-/// The groups of commands. Commands in none of them come last.
-const GROUPS: [(&str, &[&str]); 9] = [
+/// The first lines of `solder --help`.
+pub(super) const GET_STARTED: &str = "Get started:
+  solder demo     Try a three-board cluster and its web UI on this machine
+  solder serve    Run Solder on this board
+  solder status   Show the health of boards, devices and services
+
+";
+
+/// Every command must be in one of these groups, or the help omits its heading.
+const GROUPS: [(&str, &[&str]); 8] = [
     ("Run a board", &["status", "serve", "join", "restore", "check-config", "discovery", "demo"]),
-    ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease", "lock", "elect"]),
-    ("Built on keys", &["service", "render", "queue", "mirror"]),
-    ("Users", &["auth", "user", "role"]),
-    ("Devices", &["gpio"]),
-    ("The store", &["compaction", "defrag", "snapshot", "wal"]),
-    ("The cluster", &["invite", "access", "member", "endpoint", "cluster", "alarm", "move-leader"]),
-    ("This machine", &["login", "logout"]),
-    ("This program", &["version", "completion", "man", "help"]),
+    ("Devices and services", &["gpio", "service", "run-device"]),
+    ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease"]),
+    ("Built on keys", &["lock", "elect", "render", "queue", "mirror"]),
+    ("Cluster", &["invite", "member", "endpoint", "cluster", "alarm", "move-leader"]),
+    ("Access control", &["access", "login", "logout", "auth", "user", "role"]),
+    ("Storage", &["compaction", "defrag", "snapshot", "wal"]),
+    ("Other", &["version", "completion", "man", "help"]),
 ];
 
 /// What a shell offers behind flags whose values are read as settings: in any letter case, and some with others than these.
@@ -31,18 +38,18 @@ const VALUES: [(&str, &[&str]); 5] = [
 
 #[derive(Args)]
 pub(super) struct Completion {
-    /// The shell that is to complete commands.
+    /// The shell to generate completions for.
     shell: clap_complete::Shell,
 }
 
 #[derive(Args)]
 pub(super) struct Man {
-    /// Where the pages go; it is made if it is missing.
+    /// The output directory. It is created if necessary.
     directory: PathBuf,
 }
 
-/// Lists the commands in groups.
-pub(super) fn grouped(command: Command) -> Command {
+/// Lists the commands in groups, below `introduction` and the usage line.
+pub(super) fn grouped(command: Command, introduction: &str) -> Command {
     let known = |name: &str| GROUPS.iter().any(|(_, names)| names.contains(&name));
     let mut text = String::new();
     for (title, names) in GROUPS {
@@ -53,7 +60,8 @@ pub(super) fn grouped(command: Command) -> Command {
     }
     let others = command.get_subcommands().filter(|other| !known(other.get_name()));
     text.extend(others.filter_map(|other| line(&command, other.get_name())));
-    let template = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{text}Options:\n{{options}}\n");
+    let template =
+        format!("{{about}}\n\n{introduction}{{usage-heading}} {{usage}}\n\n{text}Options:\n{{options}}\n");
     command.help_template(template).subcommand_help_heading("Commands")
 }
 

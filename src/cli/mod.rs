@@ -82,7 +82,7 @@ use self::{
     session::{Globals, Session, bytes},
 };
 
-/// A consistent key-value store with etcd's v3 API for boards on SD cards, Wi-Fi and cheap power.
+/// Join Raspberry Pis into a cluster that shares devices, services and an etcd-compatible key-value store.
 #[derive(Parser)]
 #[command(name = "solder", version)]
 struct Arguments {
@@ -94,32 +94,40 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run this board's member until it is stopped. Flags are etcd's; without any it serves clients on 127.0.0.1:2379.
+    /// Run the server
+    ///
+    /// The server accepts etcd's flags. By default, it listens for clients on 127.0.0.1:2379.
     Serve(config::Flags),
-    /// Make this board, on which Solder runs as a service, a member of a cluster by the URL that 'solder invite' prints there.
+    /// Join a cluster using an invite URL
+    ///
+    /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd service on this board.
     Join(join::Arguments),
-    /// Give this board, on which Solder runs as a service, the data of a snapshot. The data that it has is put aside.
+    /// Restore this board from a snapshot
+    ///
+    /// The board's current data is moved to a backup. Solder must run as a systemd service on this board.
     Restore(restore::Arguments),
-    /// Use a cluster from this machine, by the URL that 'solder access new' prints on a board.
+    /// Log in to a cluster using a URL from 'solder access new'.
     Login(login::Arguments),
-    /// Give up what 'solder login' has kept on this machine.
+    /// Delete the credentials that 'solder login' saved.
     Logout,
-    /// Print the settings that `solder serve` would use, each with where it comes from, or what is wrong with them.
+    /// Validate the server's settings and show where each value comes from.
     CheckConfig(config::Flags),
-    /// Run the program of a device of this board, as its settings say. The service uses it; it also shows what is wrong with a program.
+    /// Run the program configured for a device on this board
+    ///
+    /// The service calls this command. Run it yourself to debug a device's program.
     #[cfg(feature = "gpio")]
     RunDevice(run_device::Arguments),
-    /// Start a throw-away cluster of several processes on this machine, for trying things out.
+    /// Start a temporary cluster on this machine.
     Demo(demo::Demo),
-    /// Discovery URLs, by which new boards find each other and found a cluster.
+    /// Bootstrap a new cluster with a discovery URL.
     #[command(subcommand)]
     Discovery(discovery::Command),
-    /// Look at a board's write-ahead log, check it, or give up what is damaged.
+    /// Inspect, verify or repair the write-ahead log.
     #[command(subcommand)]
     Wal(wal::Command),
     #[command(flatten)]
     Client(client::Command),
-    /// Print a script that lets a shell complete commands.
+    /// Print a shell completion script.
     #[command(alias = "completions")]
     Completion(help::Completion),
     /// Write man pages.
@@ -167,9 +175,9 @@ fn parse_and_run() -> Result<(), Failure> {
 
 fn command(as_etcdctl: bool) -> clap::Command {
     if as_etcdctl {
-        help::grouped(flags::etcdctl_environment(Etcdctl::command()))
+        help::grouped(flags::etcdctl_environment(Etcdctl::command()), "")
     } else {
-        help::grouped(without_globals(Arguments::command()))
+        help::grouped(without_globals(Arguments::command()), help::GET_STARTED)
     }
 }
 
