@@ -1,0 +1,162 @@
+#!/usr/bin/env bash
+# Tests the release files as an administrator uses them: the archive's install script, the udev rules and the container image.
+#
+# Usage: tests/system/archive.sh BINARY
+#
+# Run it as root on amd64. It builds the packages from BINARY with umask 077. It installs into a temporary root directory, in private
+# mount and network namespaces, and does not change this machine. It exits with status 77 if the kernel lacks namespaces or overlayfs.
+set -euo pipefail
+binary=$(realpath -e "${1:?usage: tests/system/archive.sh BINARY}")
+[ "$(id -u)" = 0 ] || { echo 'archive.sh: run this script as root' >&2 && exit 2; }
+
+skip() {
+    echo "SKIPPED: archive.sh: $1"
+    exit 77
+}
+
+if [ "${2:-}" != --in-namespace ]; then
+    unshare --mount --net true || skip 'the kernel does not allow mount and network namespaces'
+    work=$(mktemp -d)
+    trap 'rmdir "$work"' EXIT
+    unshare --mount --net --propagation private "$BASH" "$0" "$binary" --in-namespace "$work"
+    exit
+fi
+
+cd "$(dirname "$0")/../.."
+work=$3 root=$3/root failures=0
+mount -t tmpfs -o mode=755 tmpfs "$work"
+
+# check DESCRIPTION EXPECTED ACTUAL
+check() {
+    if [ "$2" = "$3" ]; then
+        echo "ok: $1"
+    else
+        printf 'FAILED: %s\n' "$1"
+        diff <(echo "$2") <(echo "$3") | head -n 12 || true
+        failures=$((failures + 1))
+    fi
+}
+
+inside() { chroot "$root" "$@"; }
+
+# as USER COMMAND...
+as() { inside setpriv --reuid "$1" --regid "$1" --init-groups "${@:2}"; }
+
+build_packages() {
+    mkdir "$work/bin"
+    # Compression takes most of the time with a debug binary.
+    printf '#!/bin/sh\nexec %s "$@" -1\n' "$(command -v gzip)" | install /dev/stdin "$work/bin/gzip"
+    strip -o "$work/solder" "$binary"
+    (umask 077 && PATH=$work/bin:$PATH SOLDER_BINARY=$work/solder SOLDER_PACKAGE_DIR=$work/packages DPKG_DEB_COMPRESSOR_LEVEL=0 packaging/build amd64)
+    check 'a web server can read the apt repository' '' "$(find "$work/packages" ! -perm -o+r)"
+    check 'the .deb has only root-owned files with standard modes' $'-rw-r--r-- root/root\n-rwxr-xr-x root/root\ndrwxr-xr-x root/root' \
+        "$(for part in ctrl fsys; do dpkg-deb "--$part-tarfile" "$work"/packages/*.deb | tar -tv; done | cut -d' ' -f1,2 | LC_ALL=C sort -u)"
+}
+
+# A system whose /usr is a copy-on-write view of this machine's /usr. It has the users alice and pi, and pi is in the group gpio.
+create_root() {
+    mkdir -p "$root"/{usr,etc,dev,proc,run/udev,var/lib,home/alice} "$work"/{upper,overlay}
+    mount -t overlay -o "lowerdir=/usr,upperdir=$work/upper,workdir=$work/overlay" overlay "$root/usr" ||
+        skip 'the kernel cannot mount an overlay filesystem'
+    mount -t proc proc "$root/proc"
+    for link in /bin /sbin /lib /lib64; do ln -s "usr$link" "$root$link"; done
+    touch "$root/dev/null" && mount --bind /dev/null "$root/dev/null"
+    printf '%s\n' root:x:0:0::/root:/bin/sh alice:x:1000:1000::/home/alice:/bin/sh pi:x:1001:1001::/:/bin/sh >"$root/etc/passwd"
+    printf '%s\n' root:x:0: alice:x:1000: pi:x:1001: gpio:x:500:pi >"$root/etc/group"
+    chown 1000:1000 "$root/home/alice"
+    # No service manager or udev daemon runs here, so these commands only record their arguments.
+    for command in systemctl udevadm; do
+        printf '#!/bin/sh\necho "%s $*" >>/run/calls\n' "$command" | install /dev/stdin "$root/usr/local/sbin/$command"
+    done
+    export PATH=/usr/local/sbin:/usr/sbin:/usr/bin:$PATH
+}
+
+# Prints the owner and mode of each path that the archive contains and the system has. Arguments are tests for find.
+installed() {
+    tar -tzf "$work"/packages/*.tar.gz | grep '^usr' | while read -r path; do
+        [ ! -e "$root/$path" ] || find "$root/$path" -maxdepth 0 "$@" -printf "%U:%G %m /${path%/}\n"
+    done
+}
+
+test_archive() {
+    local before expected
+    as alice sh -c 'umask 077 && tar -xzf - -C /home/alice' < <(cat "$work"/packages/*.tar.gz)
+    # An unusual mode shows whether the script resets existing directories.
+    install -d -m 2775 -g 50 "$root/usr/share/doc"
+    before=$(installed -type d)
+    expected=$(tar -tzf "$work"/packages/*.tar.gz | sed -n 's|^usr/bin/solder$|0:0 755 /&|p; t; s|^\(usr.*\)/$|0:0 755 /\1|p; t; s|^usr|0:0 644 /&|p' |
+        awk 'NR == FNR { existing[$3] = $0; next } { print ($3 in existing) ? existing[$3] : $0 }' <(echo "$before") -)
+
+    inside sh -c 'umask 077 && /home/alice/install'
+    check 'existing directories are unchanged' '' "$(grep -vxFf <(installed -type d) <<<"$before")"
+    check 'new files and directories belong to root and have standard modes' "$expected" "$(installed)"
+    check 'only root and the service can read the config file and the data' $'root:root 755\nroot:solder 640\nsolder:solder 700' \
+        "$(inside stat -c '%U:%G %a' /etc/solder /etc/solder/solder.toml /var/lib/solder)"
+    check 'the service user can run the binary' "$("$binary" version)" "$(as solder /usr/bin/solder version)"
+    check 'the service user is in the group gpio' 'solder gpio' "$(inside id -Gn solder)"
+    check 'the udev rules are applied and the service is started' 2 "$(grep -c '^udevadm trigger\|^systemctl restart' "$root/run/calls")"
+
+    echo '# edited' >"$root/etc/solder/solder.toml"
+    inside chown alice /usr/bin/solder /usr/share/solder
+    inside /home/alice/install 2>"$work/warnings"
+    check 'an upgrade keeps the config file' '# edited' "$(cat "$root/etc/solder/solder.toml")"
+    check 'an upgrade gives files back to root' root "$(inside stat -c %U /usr/bin/solder)"
+    check 'an upgrade reports a directory that root does not own' 1 "$(grep -c 'chown root:root /usr/share/solder ' "$work/warnings")"
+}
+
+# Runs the udev rule for SUBSYSTEM on a fake device whose FILE has GROUP, and prints who can then write to the file.
+# udev runs RUN commands after all rules, so GROUP is the result of the operating system's own rule.
+writers_after_udev_rule() {
+    local subsystem=$1 file=/sys/device/$2 group=$3 user
+    rm -rf "${root:?}/sys"
+    mkdir -p "$root/sys/device"
+    touch "$root"/sys/device/{export,brightness,trigger}
+    [ "$group" = root ] || inside sh -c "chgrp -R $group /sys/device && chmod -R g=u /sys/device"
+    inside sh -c "$(sed -n "/^SUBSYSTEM==\"$subsystem\"/ { s/.*RUN+=\"\(.*\)\"$/\1/; s|%p|/device|g; p }" "$root/usr/lib/udev/rules.d/60-solder-gpio.rules")"
+    for user in solder pi alice; do
+        if as "$user" test -w "$file"; then printf '%s ' "$user"; fi
+    done
+}
+
+test_udev_rules() {
+    for device in 'pwm export' 'leds brightness'; do
+        read -r subsystem file <<<"$device"
+        check "$subsystem: the service gets access" 'solder ' "$(writers_after_udev_rule "$subsystem" "$file" root)"
+        check "$subsystem: the group gpio keeps access" 'solder pi ' "$(writers_after_udev_rule "$subsystem" "$file" gpio)"
+        check "$subsystem: any other group keeps access" 'solder alice ' "$(writers_after_udev_rule "$subsystem" "$file" alice)"
+    done
+}
+
+# Runs the image's entry point as a container runtime would: with the image's files and environment only.
+in_container() { env -i "${image_env[@]}" "$(command -v chroot)" "$work/container" /usr/bin/solder "$@"; }
+
+# Prints the value that a server in the container would use: container_setting NAME FLAGS...
+container_setting() { in_container check-config "${@:2}" 2>&1 | sed -n "s/^$1 *= *[[\"]*\([^\"]*\)\".*/\1/p"; }
+
+test_image() {
+    local image_env
+    mkdir "$work"/{image,container}
+    tar -xf "$work"/packages/*.oci.tar -C "$work/image"
+    mapfile -t image_env < <(
+        python3 - "$work" <<'PYTHON'
+import json, subprocess, sys
+work = sys.argv[1]
+blob = lambda entry: f"{work}/image/blobs/{entry['digest'].replace(':', '/')}"
+manifest = json.load(open(blob(json.load(open(f"{work}/image/index.json"))["manifests"][0])))
+subprocess.run(["tar", "-xf", blob(manifest["layers"][0]), "-C", f"{work}/container"], check=True)
+print(*json.load(open(blob(manifest["config"])))["config"]["Env"], sep="\n")
+PYTHON
+    )
+    check 'the image runs' "$("$binary" version)" "$(in_container version 2>&1)"
+    check 'a container with arguments stores its data in the volume' /data "$(container_setting data-dir --name a)"
+    check 'a container with arguments listens on loopback only' http://127.0.0.1:2379 "$(container_setting listen-client-urls --name a)"
+    mkdir -p "$work/container/a.solder/db"
+    check 'a container keeps using an existing store' /a.solder "$(container_setting data-dir --name a)"
+}
+
+build_packages
+create_root
+test_archive
+test_udev_rules
+test_image
+[ "$failures" = 0 ]
