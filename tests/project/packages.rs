@@ -76,3 +76,32 @@ fn what_a_package_contains_is_there() {
     let listed = read("packaging/files").lines().filter(|line| line.starts_with("systemd/")).count();
     assert_eq!(listed, units, "a file of systemd/ is missing");
 }
+
+/// GitHub creates lightweight tags for releases, and its checkout action turns annotated tags into lightweight tags.
+#[test]
+fn only_a_tagged_commit_has_the_plain_version() {
+    let build = read("packaging/build");
+    let (_, rest) = build.split_once("\nversion() {").expect("a function `version`");
+    let (body, _) = rest.split_once("\n}\n").expect("the end of the function");
+    let version_after = |tagging: &str| {
+        let repository = tempfile::tempdir().expect("a temporary directory");
+        fs::write(repository.path().join("Cargo.toml"), "version = \"1.2.3\"\n").expect("a writable file");
+        let script = format!(
+            "set -e; version() {{{body}\n}}
+            git init -q; git config user.name test; git config user.email test@example.com
+            git commit -q --allow-empty -m first; {tagging}; version"
+        );
+        let output = Command::new("bash")
+            .args(["-c", &script])
+            .current_dir(&repository)
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap_or_default())
+            .output()
+            .expect("bash runs");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).expect("UTF-8")
+    };
+    assert_eq!(version_after("git tag v1.2.3"), "1.2.3-1\n");
+    assert_eq!(version_after("git tag -a -m release v1.2.3"), "1.2.3-1\n");
+    assert!(version_after("git tag v1.2.3; git commit -q --allow-empty -m second").starts_with("1.2.3+git"));
+}
