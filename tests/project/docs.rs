@@ -151,18 +151,50 @@ fn the_two_commands() {
     Store::start(&args.split(' ').collect::<Vec<_>>());
 }
 
+/// The board of the README's examples, with the README's config file and simulated GPIO lines.
+fn kitchen_board() -> Store {
+    let config = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(&config, blocks(&readme(), "toml").join("\n")).expect("a writable file");
+    let config = config.path().to_str().expect("UTF-8");
+    Store::start(&["serve", "--name", "kitchen", "--gpio", "simulated", "--config-file", config])
+}
+
+/// Cargo needs the package's name, because the repository has several packages with binaries.
+#[test]
+fn cargo_install_from_git_names_the_package() {
+    let command = concat!("cargo install --locked --git URL ", env!("CARGO_PKG_NAME"));
+    assert!(readme().contains(command), "the README lacks `{command}`");
+}
+
+/// Each number in the README's performance table is in docs/figures.md.
+#[test]
+fn headline_figures_are_measured() {
+    let (readme, figures) = (readme(), read(&root().join("docs/figures.md")));
+    let (_, section) = readme.split_once("## Performance\n\n").expect("a Performance section");
+    let rows = section.lines().take_while(|line| line.starts_with('|')).skip(2);
+    for row in rows {
+        let numbers: Vec<_> =
+            row.split('|').skip(2).filter_map(|cell| cell.split_whitespace().next()).collect();
+        let has_all = |line: &str| numbers.iter().all(|number| line.contains(&format!("| {number}")));
+        assert!(figures.lines().any(has_all), "no row of docs/figures.md has {numbers:?}");
+    }
+}
+
 /// Every `console` block of a page, in one store.
 #[test]
 fn console_lines_print_what_the_pages_show() {
     let has_curl = Command::new("curl").arg("--version").output().is_ok();
     if !has_curl {
-        println!("SKIPPED: curl is missing, so its lines in README and docs/ were not tried");
+        skip::missing("the program curl");
     }
     for (path, text) in pages() {
         let blocks = blocks(&text, "console");
-        let store = (!blocks.is_empty()).then(|| Store::start(&["serve"]));
+        let needs_lamp = cfg!(feature = "gpio") && path == root().join("README.md");
+        let start = || if needs_lamp { kitchen_board() } else { Store::start(&["serve"]) };
+        let store = (!blocks.is_empty()).then(start);
         for (command, expected) in blocks.into_iter().flat_map(lines) {
-            if has_curl || !command.starts_with("curl") {
+            let lacks_gpio = !cfg!(feature = "gpio") && command.starts_with("solder gpio");
+            if !lacks_gpio && (has_curl || !command.starts_with("curl")) {
                 let store = store.as_ref().expect("there are blocks");
                 let printed = store.run(&command.replace("curl ", "curl -sS "));
                 assert_eq!(printed.trim_end(), expected.trim_end(), "{}: {command}", path.display());
@@ -255,7 +287,7 @@ fn flags_that_the_pages_name_exist() {
         .collect();
     let known = flags(&manuals);
     let is_of_others = |line: &str| {
-        ["cargo ", "cross ", "docker ", "gpg ", "systemd-", "--etcd-", "k3s", "--leader-elect-"]
+        ["cargo ", "cross ", "docker ", "podman ", "gpg ", "systemd-", "--etcd-", "k3s", "--leader-elect-"]
             .iter()
             .any(|tool| line.contains(tool))
     };
