@@ -1,13 +1,17 @@
 #!/usr/bin/env bash
-# Two Debian machines with the service: backup, new card, restore, join again, removed and back, each with the commands of
-# docs/operating.md and docs/joining.md, typed once.
-# Usage: tests/backups.sh PACKAGE.deb
+# Tests backup, restore, member removal and rejoining on two Debian machines.
+# The commands are those in docs/operating.md and docs/joining.md.
 #
-# The machines are containers of debian-host, beside this repository or where DEBIAN_HOST says.
+# Usage: tests/system/backups.sh PACKAGE.deb
+#
+# Requires root. The machines are containers run by tests/tools/debian-host.
 set -euo pipefail
-package=$(realpath "${1:?usage: tests/backups.sh PACKAGE.deb}")
-cd "$(dirname "$0")/.."
-host=$(realpath "${DEBIAN_HOST:-../shared/tools/debian-host}")
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+package=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+require_root
+host=tests/tools/debian-host
 boards=(backup-kitchen backup-hall)
 kitchen=${boards[0]} hall=${boards[1]}
 

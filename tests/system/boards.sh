@@ -1,13 +1,18 @@
 #!/usr/bin/env bash
-# Tries devices on three emulated boards with a real kernel: a button of one switches a lamp of another, a board is cut off from the
-# others, and another loses its power. Usage: tests/boards.sh ARM64_BINARY [ARMHF_BINARY]
+# Tests devices on three emulated boards with a real kernel. A button on one board switches a lamp on another,
+# one board is disconnected from the network, and one board loses power.
 #
-# CUTS=n is the number of power cuts, 20 by default. The emulator is board-vm, beside this repository or where BOARD_VM says.
+# Usage: tests/system/boards.sh ARM64_BINARY [ARMHF_BINARY]
+#
+# CUTS sets the number of power cuts (default: 20). The boards are run by tests/tools/board-vm.
 set -euo pipefail
-arm64=$(realpath "${1:?usage: tests/boards.sh ARM64_BINARY [ARMHF_BINARY]}")
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+arm64=$(realpath "$1")
 armhf=$(realpath "${2:-$1}")
-cd "$(dirname "$0")/.."
-vm=$(realpath "${BOARD_VM:-../shared/tools/board-vm}")
+cd "$(dirname "$0")/../.."
+require_programs aarch64-linux-gnu-gcc arm-linux-gnueabihf-gcc mkfs.ext4
+vm=tests/tools/board-vm
 boards=(hall kitchen shed)
 
 say() { printf '%4ds  %s\n' "$SECONDS" "$*"; }

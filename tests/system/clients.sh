@@ -1,19 +1,18 @@
 #!/usr/bin/env bash
-# Tests programs of other projects: etcdctl and Kubernetes by gRPC; the test suites of etcd3gw and tooz against a new server, and against a
-# follower in a cluster of three; gpiozero's tests of real pins against simulated lines. Usage: tests/clients.sh BINARY
+# Runs the client suites in tests/clients against a server binary.
 #
-# The suites are not part of this project. They are in ../shared/clients, and need Python and its package index. Without them, the
-# script prints that it is skipped. BINARY may be etcd itself, to check the suite.
+# Usage: tests/system/clients.sh BINARY
+#
+# etcdctl, Kubernetes and gpiozero each run against a new server. etcd3gw and tooz run against a single member,
+# and against a follower in a cluster of three. To check the suites themselves, pass etcd as BINARY.
 set -euo pipefail
-binary=$(realpath "${1:?usage: tests/clients.sh BINARY}")
-cd "$(dirname "$0")/.."
-suites=${CLIENT_SUITES:-../shared/clients}
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+binary=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+suites=tests/clients
 host=127.0.0.1
-
-if ! [ -x "$suites/etcd3gw/run.sh" ]; then
-    echo "== SKIPPED: OTHER PEOPLE'S CLIENTS WERE NOT TRIED: $suites is missing"
-    exit 0
-fi
+require_programs curl openssl python3
 
 work=$(mktemp -d)
 servers=()
@@ -31,11 +30,13 @@ clean_up() {
 }
 trap clean_up EXIT
 
+is_listening() { (exec 3<>"/dev/tcp/$host/$1") 2>/dev/null; }
+
 # Prints a free port below the range that the kernel gives to clients.
 free_port() {
     local port
     for port in $(shuf -i 10000-29999 -n 50); do
-        if ! (exec 3<>"/dev/tcp/$host/$port") 2>/dev/null; then
+        if ! is_listening "$port"; then
             echo "$port"
             return
         fi
@@ -69,61 +70,66 @@ serves() {
     done
 }
 
-# try PORT NAME WHAT: runs the suites against the server at this port.
+# run_suite SUITE PORT NAME: runs a suite. If the suite fails, prints the end of the log of server NAME, and exits.
+run_suite() {
+    if ! "$suites/$1/run.sh" "$host" "$2"; then
+        tail -n 20 "$work/$3.log" >&2
+        exit 1
+    fi
+}
+
+# try PORT NAME DESCRIPTION: runs the suites that use the JSON gateway.
 try() {
     local suite
     for suite in etcd3gw tooz; do
         echo "== $suite against $3"
-        "$suites/$suite/run.sh" "$host" "$1" && continue
-        tail -20 "$work/$2.log" >&2
-        exit 1
+        run_suite "$suite" "$1" "$2"
     done
 }
 
-# gpiozero speaks pigpiod's protocol, with lines of which two are joined by a cable.
-if [ -x "$suites/gpiozero/run.sh" ] && [ "$(basename "$binary")" != etcd ]; then
+# gpiozero uses the pigpio protocol, and its tests need two lines that are wired together.
+if [ "$(basename "$binary")" != etcd ]; then
     pins=$(free_port)
     "$binary" serve --data-dir "$work/pins.data" --listen-client-urls "http://$host:0" --gpio simulated:GPIO22=GPIO27 \
-        --pigpio "$host:$pins" >"$work/pins.log" 2>&1 &
+        --listen-peer-urls "http://$host:0" --no-mdns --pigpio "$host:$pins" >"$work/pins.log" 2>&1 &
     servers+=($!)
-    for _ in {1..200}; do (exec 3<>"/dev/tcp/$host/$pins") 2>/dev/null && break || sleep 0.1; done
+    for _ in {1..200}; do
+        if is_listening "$pins"; then break; fi
+        sleep 0.1
+    done
     echo "== gpiozero against simulated lines"
-    "$suites/gpiozero/run.sh" "$host" "$pins" || { tail -20 "$work/pins.log" >&2 && exit 1; }
+    run_suite gpiozero "$pins" pins
     stop_servers
 fi
 
 # alone NAME: starts a member of its own, and sets `port`.
 alone() {
     port=$(free_port)
-    local peer=http://$host:$(free_port)
+    local peer
+    peer=http://$host:$(free_port)
     start "$1" "http://$host:$port" "$peer" "$1=$peer"
     serves "http://$host:$port" "$1"
 }
 
-# Each needs a server of its own, and says when it lacks something.
+# These suites require an empty store.
 for program in etcdctl kubernetes; do
-    if [ "$program" = kubernetes ] && ! command -v micromamba >/dev/null; then
-        echo "== SKIPPED: KUBERNETES WAS NOT TRIED: micromamba, which installs it, is missing"
-    elif [ -x "$suites/$program/run.sh" ]; then
-        alone "$program"
-        echo "== $program"
-        "$suites/$program/run.sh" "$host" "$port" || { tail -20 "$work/$program.log" >&2 && exit 1; }
-        stop_servers
-    fi
+    alone "$program"
+    echo "== $program"
+    run_suite "$program" "$port" "$program"
+    stop_servers
 done
 
-# Brought by the suite of etcdctl.
-etcdctl=${ETCD_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/etcd}/etcdctl
-if [ -x "$etcdctl" ] && [ "$(basename "$binary")" != etcd ]; then
-    echo "== etcdctl by https"
-    tests/etcdctl_tls.sh "$binary" "$etcdctl"
+if [ "$(basename "$binary")" != etcd ]; then
+    echo "== etcdctl over HTTPS"
+    etcd=$(tests/tools/get-etcd)
+    tests/system/etcdctl_tls.sh "$binary" "$(dirname "$etcd")/etcdctl"
 fi
 
 alone alone
 try "$port" alone "one member"
 stop_servers
 
-ports=() peers=() list=
+ports=() peers=() list=''
 for place in 0 1 2; do
     ports+=("$(free_port)")
     peers+=("http://$host:$(free_port)")
@@ -135,11 +141,11 @@ done
 for place in 0 1 2; do
     serves "http://$host:${ports[$place]}" "m$place"
 done
+follower=''
 for place in 0 1 2; do
-    if curl -sf "http://$host:${ports[$place]}/metrics" | grep -qx 'etcd_server_is_leader 0'; then
-        try "${ports[$place]}" "m$place" "a follower of three"
-        exit
+    if curl -sf "http://$host:${ports[$place]}/metrics" | grep -x 'etcd_server_is_leader 0' >/dev/null; then
+        follower=$place
     fi
 done
-echo "clients.sh: all three lead" >&2
-exit 1
+[ -n "$follower" ] || die "no member reports that it is a follower"
+try "${ports[$follower]}" "m$follower" "a follower of three"

@@ -1,16 +1,20 @@
 #!/usr/bin/env bash
-# Tries etcdctl by https: with a client certificate, as with etcd, and with an access of a board.
-# Usage: tests/etcdctl_tls.sh BINARY ETCDCTL
+# Tests etcdctl over HTTPS, with a client certificate and with an access token.
 #
-# Runs in a network namespace of its own, so it needs root, and openssl.
+# Usage: tests/system/etcdctl_tls.sh BINARY ETCDCTL
+#
+# Requires root, because the test runs in its own network namespace.
 set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
-    : "${2:?usage: tests/etcdctl_tls.sh BINARY ETCDCTL}"
+    [ $# -eq 2 ] || usage
+    require_root
+    require_programs ip curl openssl
     IN_NAMESPACE=yes exec unshare --net -- "$0" "$(realpath "$1")" "$(realpath "$2")"
 fi
 binary=$1 etcdctl=$2
 ip link set lo up
-# Accesses are for other machines, so the board needs an address in a network, which leads nowhere here.
+# An access token URL needs a non-loopback address. This network has no route out of the namespace.
 ip link add board0 type veth peer name board1
 ip address add 10.9.9.1/24 dev board0
 ip link set board0 up

@@ -1,12 +1,18 @@
 #!/usr/bin/env bash
-# Tries the packages of a folder: the programs for ARM on emulated processors, and the package for amd64 on a clean Debian machine. For its upgrades
-# there is tests/upgrades.sh. Usage: tests/packages.sh FOLDER
+# Tests the packages in a directory. The ARM binaries run under QEMU, and the amd64 package is installed on a clean
+# Debian machine. upgrades.sh tests package upgrades.
 #
-# The emulators are those of arm-toolchain, and the machine is that of debian-host, beside this repository.
+# Usage: tests/system/packages.sh DIRECTORY
+#
+# Run tests/tools/arm-toolchain first, which installs the emulators. Installing the amd64 package requires root.
 set -euo pipefail
-folder=$(realpath "${1:?usage: tests/packages.sh FOLDER}")
-cd "$(dirname "$0")/.."
-tools=../shared/tools
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+folder=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+tools=tests/tools
+require_programs curl qemu-aarch64-static qemu-arm-static
+passed=0
 eval "$("$tools/arm-toolchain" --env)"
 work=$(mktemp -d)
 server=
@@ -26,8 +32,10 @@ start() {
 }
 
 for architecture in arm64 armhf; do
-    # A folder may have the packages of some only.
-    if ! compgen -G "$folder/solder_*_$architecture.tar.gz" >/dev/null; then continue; fi
+    if ! compgen -G "$folder/solder_*_$architecture.tar.gz" >/dev/null; then
+        skip "$folder has no archive for $architecture"
+        continue
+    fi
     runner=$CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER
     [ "$architecture" = arm64 ] || runner=$CARGO_TARGET_ARM_UNKNOWN_LINUX_GNUEABIHF_RUNNER
     rm -rf "${work:?}"/*
@@ -46,16 +54,19 @@ for architecture in arm64 armhf; do
     wait "$server"
     server=
     echo "$architecture: serves, and keeps its data when it is killed"
+    passed=$((passed + 1))
 done
 
+require_root
 host=$tools/debian-host
-if ! "$host" up package >"$work/up" 2>&1; then
-    cat "$work/up"
-    echo '== SKIPPED: NO PACKAGE WAS INSTALLED: no Debian machine boots here'
+"$host" rm package
+trap '"$host" rm package >/dev/null; rm -rf "$work"' EXIT
+if ! "$host" up package; then
+    skip "a Debian container does not boot on this machine"
     exit
 fi
-trap '"$host" rm package >/dev/null; rm -rf "$work"' EXIT
 "$host" push package "$folder"/solder_*_amd64.deb /root/solder.deb
 "$host" exec package -- apt-get install -qy /root/solder.deb
 "$host" exec package -- sh -c 'solder put heating 21 && solder get heating --print-value-only && solder status'
 echo 'amd64: installed on a clean Debian machine, and serves'
+echo "test result: ok. $((passed + 1)) passed; 0 failed"

@@ -1,17 +1,22 @@
 #!/usr/bin/env bash
-# Tries nginx, HAProxy and Caddy with the configurations that docs/access.md prints: a request without a credential is refused, one with a
-# credential is served, and a watch streams. Usage: tests/proxies.sh BINARY
+# Tests nginx, HAProxy and Caddy with the configurations in docs/access.md. Each proxy must reject a request without
+# credentials, serve a request with credentials, and stream a watch.
 #
-# Runs in a network namespace of its own, so it needs root. A proxy that is not installed is skipped.
+# Usage: tests/system/proxies.sh BINARY
+#
+# Requires root, because the test runs in its own network namespace.
 set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
-    binary=$(realpath "${1:?usage: tests/proxies.sh BINARY}")
-    IN_NAMESPACE=yes exec unshare --net -- "$0" "$binary"
+    [ $# -eq 1 ] || usage
+    require_root
+    require_programs ip curl
+    IN_NAMESPACE=yes exec unshare --net -- "$0" "$(realpath "$1")"
 fi
 binary=$1
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 ip link set lo up
-# Accesses are for other machines, so the board needs an address in a network, which leads nowhere here.
+# An access token URL needs a non-loopback address. This network has no route out of the namespace.
 ip link add board0 type veth peer name board1
 ip address add 10.9.9.1/24 dev board0
 ip link set board0 up
@@ -33,7 +38,10 @@ passed=0 failed=0
 # The block of this language in the manual.
 printed() {
     awk -v language="$1" '$0 == "```" language { on = 1; next } /^```$/ { on = 0 } on' docs/access.md | grep . ||
-        { echo "docs/access.md has no block of $1" >&2; exit 1; }
+        {
+            echo "docs/access.md has no block of $1" >&2
+            exit 1
+        }
 }
 
 check() {
@@ -93,12 +101,11 @@ try() {
     check "$name, a large value" 200 "$(status "${credential[@]}" -X PUT --data-binary "@$work/value" "$url/kv/large")"
 }
 
-missing() {
-    command -v "$1" >/dev/null || {
-        echo "== SKIPPED: $1 is not installed"
-        return 0
-    }
-    return 1
+installed() {
+    if ! command -v "$1" >/dev/null; then
+        skip "$1 is not installed"
+        return 1
+    fi
 }
 
 "$binary" serve --data-dir "$work/data" >"$work/solder.log" 2>&1 &
@@ -108,7 +115,7 @@ curl -s -m 10 -X PUT -d off http://127.0.0.1:2379/kv/lamp
 secret=$("$binary" access new tester 2>/dev/null | sed -n 's/.*access\/tester#\([0-9a-f]*\).*/\1/p')
 check "a command on the board" 200 "$(status http://127.0.0.1:2379/kv/lamp)"
 
-if ! missing nginx; then
+if installed nginx; then
     {
         echo "daemon off; user root; pid $work/nginx.pid; error_log $work/nginx.log; events {}"
         echo "http { access_log off; client_body_temp_path $work/body; proxy_temp_path $work/proxy; fastcgi_temp_path $work/fastcgi;"
@@ -120,7 +127,7 @@ if ! missing nginx; then
     running+=($!)
     try nginx http://127.0.0.1:8001
 fi
-if ! missing haproxy; then
+if installed haproxy; then
     {
         printf 'defaults\n    mode http\n    timeout connect 5s\n    timeout client 1h\n    timeout server 10s\n'
         printf 'frontend clients\n    bind 127.0.0.1:8002\n    default_backend solder\n'
@@ -130,7 +137,7 @@ if ! missing haproxy; then
     running+=($!)
     try haproxy http://127.0.0.1:8002
 fi
-if ! missing caddy; then
+if installed caddy; then
     {
         printf '{\n    admin off\n    auto_https off\n}\nhttp://127.0.0.1:8003 {\n'
         printed caddyfile

@@ -1,14 +1,23 @@
 #!/usr/bin/env bash
-# nginx, HAProxy and dnsmasq get their configuration from the templates that docs/render.md prints, through bad values, a full disk, and a
-# power cut before each sync, link and rename. Usage: tests/render.sh BINARY
+# Tests `solder render` with nginx, HAProxy and dnsmasq, using the templates in docs/render.md. The test covers
+# invalid values, a full disk, and a power cut before each sync, link and rename.
 #
-# Runs in namespaces of its own, so it needs root; also those three programs, dig and strace.
+# Usage: tests/system/render.sh BINARY
+#
+# Requires root, because the test runs in its own namespaces.
 set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
-    IN_NAMESPACE=yes exec unshare --net --mount --pid --fork --kill-child --mount-proc -- "$0" "$(realpath "${1:?usage: tests/render.sh BINARY}")"
+    [ $# -eq 1 ] || usage
+    require_root
+    require_programs ip curl nginx haproxy dnsmasq dig strace mkfs.ext4
+    IN_NAMESPACE=yes exec unshare --net --mount --pid --fork --kill-child --mount-proc -- "$0" "$(realpath "$1")"
 fi
-solder=$1 manual=$(realpath "$(dirname "$0")/../docs/render.md") work=$(mktemp -d) passed=0
-export SOLDER_ENDPOINTS=127.0.0.1:2379 PATH=$PATH:/usr/sbin
+solder=$1
+manual=$(realpath "$(dirname "$0")/../../docs/render.md")
+work=$(mktemp -d)
+passed=0
+export SOLDER_ENDPOINTS=127.0.0.1:2379
 # A command that fails in this trap would set the exit status, and the card is mounted only if a step has failed.
 trap 'umount -l "$work/etc" "$work/card" 2>/dev/null || true; rm -rf "$work"' EXIT
 ip link set lo up
@@ -91,7 +100,13 @@ eventually shed page 8001
 echo 'power cuts'
 truncate -s 8M blank.img
 mkdir seed && echo old >seed/file && mkfs.ext4 -q -d seed blank.img
-if mount -o loop,ro blank.img card && umount card; then calls=(fsync linkat /^rename /^unlink); else calls=() && echo 'SKIPPED: no loop device'; fi
+calls=(fsync linkat /^rename /^unlink)
+if mount -o loop,ro blank.img card; then
+    umount card
+else
+    skip "the power cuts need a loop device"
+    calls=()
+fi
 # copy FROM TO: into a new file, because the loop device of the last one may not be detached yet, and would be used again with its cache.
 copy() { cp --remove-destination "$@"; }
 once=("$solder" render cut.j2 card/file --once --check '! grep bad card/file' --reload 'cp card/file loaded')
@@ -102,7 +117,10 @@ for text in new bad; do
             copy blank.img before.img
             mount -o loop before.img card
             status=0
-            (strace -o /dev/null -e "inject=$call:signal=KILL:when=$step" "${once[@]}"; exit) 2>cut.log || status=$?
+            (
+                strace -o /dev/null -e "inject=$call:signal=KILL:when=$step" "${once[@]}"
+                exit
+            ) 2>cut.log || status=$?
             copy before.img after.img
             umount card
             mount -o loop after.img card

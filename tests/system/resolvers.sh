@@ -1,31 +1,21 @@
 #!/usr/bin/env bash
-# Finds a service through other resolvers, set up as docs/services.md says, and reaches it: Unbound, BIND, and systemd-resolved with
-# DNSSEC. Then Python, whose check of certificates is strict since 3.13, uses the board's https. Usage: tests/resolvers.sh BINARY
+# Resolves a service through Unbound, BIND and systemd-resolved, configured as in docs/services.md. Then connects to
+# the board over HTTPS with Python 3.13, which checks certificates strictly.
 #
-# Everything runs in namespaces of its own, so nothing leaves this machine. Needs root, Debian's packages, and Python 3.13 or newer in
-# PATH, where PYTHON says, or from conda-forge by micromamba. Without them, the script prints what it has skipped.
+# Usage: tests/system/resolvers.sh BINARY
+#
+# Requires root. The test runs in its own namespaces, and installs the resolvers from Debian. It looks for Python 3.13
+# or newer in $PYTHON and in PATH, and otherwise installs Python with micromamba.
 set -euo pipefail
-binary=$(realpath "${1:?usage: tests/resolvers.sh BINARY}")
-programs=${XDG_CACHE_HOME:-$HOME/.cache}/solder-resolvers
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+binary=$(realpath "$1")
+programs=$cache_home/solder-resolvers
 resolved=$programs/resolved/lib/systemd/systemd-resolved
-
-# Debian asks this file whether a package may start its services.
-without_services() {
-    local policy=/usr/sbin/policy-rc.d status=0
-    [ ! -e "$policy" ] || { "$@"; return; }
-    printf '#!/bin/sh\nexit 101\n' >"$policy"
-    chmod +x "$policy"
-    "$@" || status=$?
-    rm "$policy"
-    return "$status"
-}
 
 install_what_is_missing() {
     mkdir -p "$programs"
-    if ! [ -x /usr/sbin/unbound ] || ! [ -x /usr/sbin/named ]; then
-        apt-get update -q
-        without_services env DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends unbound bind9 iproute2
-    fi
+    apt_install unbound bind9 iproute2 curl systemd
     # Installed, it would take over this machine's own resolv.conf.
     if ! [ -x "$resolved" ]; then
         (cd "$programs" && apt-get download -q systemd-resolved && dpkg -x systemd-resolved_*.deb resolved)
@@ -48,7 +38,7 @@ python() {
 }
 
 if [ -z "${IN_NAMESPACES:-}" ]; then
-    [ "$(id -u)" = 0 ] || { echo '== SKIPPED: RESOLVERS WERE NOT TRIED: this needs root'; exit 0; }
+    require_root
     install_what_is_missing
     exec env IN_NAMESPACES=1 timeout -k 5 300 unshare -n -m -u -p -f --kill-child --mount-proc bash "$0" "$binary"
 fi
@@ -90,7 +80,10 @@ mkdir "$work/pages"
 echo 'hello from kitchen' >"$work/pages/index.html"
 "${python:-python3}" -m http.server -d "$work/pages" 8080 >"$work/http.log" 2>&1 &
 "$binary" serve --data-dir "$work/data" --dns 127.0.0.1:8600 --no-mdns >"$work/solder.log" 2>&1 &
-within 30 curl -sf http://127.0.0.1:2379/readyz || { cat "$work/solder.log"; exit 1; }
+within 30 curl -sf http://127.0.0.1:2379/readyz || {
+    cat "$work/solder.log"
+    exit 1
+}
 "$binary" service add web --port 8080 --check tcp --tag v2 >/dev/null
 
 # try NAME: a program finds the service by the resolver that runs now, and reaches it.
@@ -172,8 +165,14 @@ mkdir -p /run/systemd /run/dbus
 mount -t tmpfs none /run/systemd
 mount -t tmpfs none /run/dbus
 if ! getent passwd systemd-resolve >/dev/null; then
-    { cat /etc/passwd; echo 'systemd-resolve:x:990:990::/:/usr/sbin/nologin'; } >"$work/passwd"
-    { cat /etc/group; echo 'systemd-resolve:x:990:'; } >"$work/group"
+    {
+        cat /etc/passwd
+        echo 'systemd-resolve:x:990:990::/:/usr/sbin/nologin'
+    } >"$work/passwd"
+    {
+        cat /etc/group
+        echo 'systemd-resolve:x:990:'
+    } >"$work/group"
     mount --bind "$work/passwd" /etc/passwd
     mount --bind "$work/group" /etc/group
 fi
@@ -183,7 +182,7 @@ try systemd-resolved
 stop $!
 
 if [ -z "$python" ]; then
-    echo '== SKIPPED: STRICT CERTIFICATES WERE NOT TRIED: there is no Python 3.13'
+    skip "the strict certificate check needs Python 3.13"
     exit "$failed"
 fi
 # The URL ends with #SECRET.FINGERPRINT.

@@ -1,13 +1,17 @@
 #!/usr/bin/env bash
-# Tries services by name on Debian machines with systemd, avahi and nss-mdns: three boards with the package, and a laptop without it.
-# Usage: tests/services.sh PACKAGE.deb
+# Tests service discovery on Debian machines with systemd, avahi and nss-mdns: three boards that run the package,
+# and a laptop that does not.
 #
-# The machines are containers of debian-host, beside this repository or where DEBIAN_HOST says. On the laptop, Python and dig are
-# tried if they are installed there.
+# Usage: tests/system/services.sh PACKAGE.deb
+#
+# Requires root. The machines are containers run by tests/tools/debian-host.
 set -euo pipefail
-package=$(realpath "${1:?usage: tests/services.sh PACKAGE.deb}")
-cd "$(dirname "$0")/.."
-host=$(realpath "${DEBIAN_HOST:-../shared/tools/debian-host}")
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+package=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+require_root
+host=tests/tools/debian-host
 boards=(kitchen hall attic)
 
 say() { printf '%4ds  %s\n' "$SECONDS" "$*"; }
@@ -78,9 +82,13 @@ for machine in attic laptop; do
 done
 if on laptop python3 -c 'import requests' 2>/dev/null; then
     took "laptop opens the page by Python" on laptop python3 -c 'import requests; requests.get("http://web.local:8080/", timeout=3).raise_for_status()'
+else
+    skip "python3-requests is not installed on the laptop"
 fi
 if on attic which dig >/dev/null 2>&1; then
     took "attic resolves the name by dig" on attic sh -c 'dig +short @127.0.0.1 -p 8600 web.solder.internal | grep -q 10.88'
+else
+    skip "dig is not installed on the boards"
 fi
 
 on kitchen systemctl stop web.socket
@@ -105,6 +113,7 @@ took "it is back" names attic "10.88.0.1:8080 10.88.0.2:8080 "
 "$host" kill attic
 took "without the majority, laptop opens the page of the last" page laptop kitchen
 if on kitchen which dig >/dev/null 2>&1; then
+    # shellcheck disable=SC2016 # the machine's shell expands this
     took "and its DNS names itself alone" on kitchen sh -c '[ "$(dig +short @127.0.0.1 -p 8600 web.solder.internal)" = 10.88.0.1 ]'
 fi
 "$host" rm "${boards[@]}" laptop >/dev/null

@@ -1,15 +1,19 @@
 #!/usr/bin/env bash
-# Three Debian machines upgrade the package at the same moment, and keep their majority: no two restart at the same time, and each write is
-# acknowledged. Usage: tests/upgrades.sh PACKAGE.deb
+# Upgrades the package on three Debian machines at the same time, and checks that no two members restart at once.
 #
-# The machines are containers of debian-host, beside this repository or where DEBIAN_HOST says.
+# Usage: tests/system/upgrades.sh PACKAGE.deb
+#
+# Requires root. The machines are containers run by tests/tools/debian-host.
 set -euo pipefail
-package=$(realpath "${1:?usage: tests/upgrades.sh PACKAGE.deb}")
-cd "$(dirname "$0")/.."
-host=$(realpath "${DEBIAN_HOST:-../shared/tools/debian-host}")
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+package=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+require_root
+host=tests/tools/debian-host
 boards=(kitchen hall attic)
 work=$(mktemp -d)
-trap '"$host" rm --all >/dev/null; rm -rf "$work"' EXIT
+trap '"$host" rm "${boards[@]}" >/dev/null; rm -rf "$work"' EXIT
 
 say() { printf '%4ds  %s\n' "$SECONDS" "$*"; }
 fail() {

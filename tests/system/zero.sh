@@ -1,17 +1,24 @@
 #!/usr/bin/env bash
-# The program of the armhf package on an emulated Raspberry Pi Zero: 100 000 keys, power cuts while a client writes, and a second member that
-# joins. Usage: [MB=128] [CUTS=20] tests/zero.sh PACKAGE.deb LIBC6_ARMEL.deb
+# Tests the armhf package on an emulated Raspberry Pi Zero. The test loads 100,000 keys, cuts the power while a client
+# writes, and joins a second member.
 #
-# Debian has no C library for ARMv6 with hardware floating point. That of armel stands in: only its functions with floating-point
-# arguments differ. The board is zero-board, beside this repository. It keeps the whole program in memory, which a real board does not.
+# Usage: [MB=128] [CUTS=20] tests/system/zero.sh PACKAGE.deb LIBC6_ARMEL.deb
+#
+# Debian has no C library for ARMv6 with hardware floating point, so the test uses armel's. The two differ only in
+# functions that take floating-point arguments. The board is run by tests/tools/zero-board. Unlike a real board, it
+# keeps the whole binary in memory.
 set -euo pipefail
-board=$(dirname "$0")/../../shared/tools/zero-board work=$(mktemp -d)
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -eq 2 ] || usage
+require_programs dpkg-deb mkfs.ext4 python3
+board=$(dirname "$0")/../tools/zero-board
+work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # The emulator loads its initramfs above the first 128 MB. So a smaller board boots with 136, and a file in memory takes the difference.
 mb=${MB:-256}
 export ZERO_CARD=$work/card.img ZERO_MB=$((mb > 136 ? mb : 136))
-dpkg-deb -x "${1:?the package}" "$work/package"
-dpkg-deb -x "${2:?libc6 for armel}" "$work/libc"
+dpkg-deb -x "$1" "$work/package"
+dpkg-deb -x "$2" "$work/libc"
 mkdir -p "$work/card/load"
 cp -a "$work/libc/lib/arm-linux-gnueabi" "$work/card/lib"
 ln -s ld-linux.so.3 "$work/card/lib/ld-linux-armhf.so.3"

@@ -1,0 +1,29 @@
+# shellcheck shell=bash
+# Sourced by each run.sh, which defines `install_client` and then calls `prepare "$@"`.
+
+clients=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+# shellcheck source=tests/tools/common.sh
+source "$clients/../tools/common.sh"
+
+# prepare --install | HOST PORT: installs the client. With --install, the script then exits.
+# Otherwise this sets `host`, `port` and `work`, a temporary directory.
+# shellcheck disable=SC2034 # the calling script uses the variables
+prepare() {
+    if [ "$*" = --install ]; then
+        install_client
+        exit
+    fi
+    [ $# -eq 2 ] || usage
+    host=$1
+    port=$2
+    install_client
+    work=$(mktemp -d)
+    trap 'rm -rf "$work"' EXIT
+}
+
+# The Python suites skip their tests when no server responds, so check for a server first.
+require_server() {
+    local version
+    version=$(curl -sSf -m 5 --noproxy '*' "http://$host:$port/version") || die "no server responds at $host:$port"
+    echo "endpoint: $host:$port $version"
+}

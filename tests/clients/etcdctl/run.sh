@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# Runs the etcdctl commands in calls.txt against a new single-member server, and compares the output with etcd's.
+#
+# Usage: tests/clients/etcdctl/run.sh HOST PORT | --install
+set -euo pipefail
+source "$(dirname "$0")/../common.sh"
+
+install_client() {
+    etcd=$("$clients/../tools/get-etcd")
+}
+
+prepare "$@"
+python3 "$clients/etcdctl/calls.py" "$(dirname "$etcd")" "$host:$port"
