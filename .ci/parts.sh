@@ -1,0 +1,171 @@
+# shellcheck shell=bash
+# The parts of CI. The function part_arm_build defines the part "arm-build", and so on.
+
+release_binary=target/release/solder
+# ARMv6, as in the first Raspberry Pi. It is the oldest supported processor, and 32 bits expose integer overflows.
+arm_target=arm-unknown-linux-musleabihf
+
+# dependencies_of PART: prints the parts that must pass first.
+dependencies_of() {
+    case $1 in
+        setup | lint) ;;
+        readme | proxies | render | archive) echo release ;;
+        clients) echo release client-install ;;
+        test | seeds) echo test-build ;;
+        arm-build) echo arm-toolchain ;;
+        arm-core | arm-servers) echo arm-build ;;
+        # The package build locks target/release, which the README's `cargo run` needs.
+        package-build) echo arm-toolchain readme ;;
+        packages) echo package-build debian-image ;;
+        *) echo setup ;;
+    esac
+}
+
+# Installation
+
+# Installs all Debian packages up front, so that dpkg never replaces a file under a running compiler.
+part_setup() {
+    local packages=(
+        # Building. libFuzzer needs g++, and the load generator needs protoc.
+        gcc g++ libc6-dev make git protobuf-compiler libprotobuf-dev
+        # cargo test
+        avahi-daemon btrfs-progs chromium curl dbus e2fsprogs iproute2 mosquitto mount procps systemd util-linux
+        # tests/system and tests/clients
+        bind9-dnsutils caddy dnsmasq-base haproxy nginx openssl strace
+        # Packages, and the Debian machine that installs them
+        binutils debootstrap dpkg-dev systemd-container xz-utils
+        # Linters, and Python packages with C extensions
+        shellcheck python3-dev python3-venv
+    )
+    [ "$(id -u)" = 0 ] || die "root is required"
+    command -v cargo >/dev/null || die "cargo is missing. Install Rust with rustup."
+    step apt_install "${packages[@]}"
+    step tests/tools/arm-toolchain
+    step tests/tools/get-etcd
+    cargo fmt --version >/dev/null 2>&1 || step rustup component add rustfmt
+    cargo clippy --version >/dev/null 2>&1 || step rustup component add clippy
+    step cargo fetch --locked --quiet
+}
+
+part_arm_toolchain() { step tests/tools/arm-toolchain --armv6; }
+
+part_debian_image() { step tests/tools/debian-host setup; }
+
+part_client_install() {
+    local runner
+    for runner in tests/clients/*/run.sh; do
+        step "$runner" --install
+    done
+}
+
+# Static checks
+
+part_lint() { .ci/lint; }
+
+part_rust_lint() {
+    step cargo fmt --all --check
+    step cargo clippy --locked --all-targets -- -D warnings
+    # Every build that includes tests enables the feature `testing`, so also check a build without it.
+    step cargo clippy --locked --no-default-features --lib --bins -- -D warnings
+    # The fuzz targets are a separate workspace. Sharing the target directory reuses the checked dependencies.
+    step cargo check --locked --manifest-path fuzz/Cargo.toml --target-dir target
+    step env RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps
+}
+
+part_loadgen() {
+    local manifest=benches/loadgen/Cargo.toml
+    step cargo fmt --check --manifest-path "$manifest"
+    step cargo clippy --locked --manifest-path "$manifest" --target-dir target/loadgen -- -D warnings
+}
+
+# The README's two commands
+
+# readme_command N: prints line N of the README's sh blocks. Line 1 starts a server, and line 2 runs the tests.
+readme_command() {
+    local commands
+    mapfile -t commands < <(awk '/^```sh$/ { on = 1; next } /^```$/ { on = 0 } on' README.md)
+    [ "${#commands[@]}" -eq 2 ] || die "expected two commands in the sh blocks of README.md, found ${#commands[@]}"
+    echo "${commands[$1 - 1]}"
+}
+
+part_release() { step cargo build --locked --release; }
+
+part_readme() {
+    local command
+    command=$(readme_command 1)
+    step unshare --net .ci/start-server "$command"
+}
+
+part_test_build() { step cargo test --locked --no-run; }
+
+part_test() {
+    local command etcd
+    command=$(readme_command 2)
+    etcd=$(tests/tools/get-etcd)
+    export ETCD=$etcd
+    step bash -c "$command"
+}
+
+part_seeds() { step env SEEDS=0..5000 cargo test --locked --test simulation -- --exact seeds; }
+
+# System tests of the release binary
+
+part_clients() { step tests/system/clients.sh "$release_binary"; }
+
+part_proxies() { step tests/system/proxies.sh "$release_binary"; }
+
+part_render() { step tests/system/render.sh "$release_binary"; }
+
+part_archive() {
+    local status=0
+    tests/system/archive.sh "$release_binary" || status=$?
+    # Status 77 means that the kernel lacks a feature. The script has then printed a SKIPPED line.
+    [ "$status" -eq 0 ] || [ "$status" -eq 77 ]
+}
+
+# Packages
+
+part_package_build() {
+    export SOLDER_PACKAGE_DIR=$PWD/target/ci-packages DPKG_DEB_COMPRESSOR_LEVEL=0
+    rm -rf "$SOLDER_PACKAGE_DIR"
+    step env SOLDER_BINARY="$release_binary" packaging/build amd64
+
+    # Optimizing the two ARM binaries would take longer than all other parts together.
+    # RUSTFLAGS also overrides the dependencies that have their own opt-level.
+    export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=0
+    export RUSTFLAGS='-C opt-level=0 -C debug-assertions=off'
+    eval "$(tests/tools/arm-toolchain --env)"
+    # packaging/build generates the manual with the host binary in `speaker`. Without one, it would rebuild
+    # target/debug/solder while the tests are using that file.
+    step env speaker="$PWD/$release_binary" packaging/build arm64 armhf
+}
+
+part_packages() { step tests/system/packages.sh target/ci-packages; }
+
+# Tests on an emulated ARMv6 processor
+
+# arm_test ARGUMENT...: runs `cargo test` for ARM. Emulation is slow, so the random tests get ten seeds, and the
+# simulator looks for only one deliberate bug.
+arm_test() (
+    eval "$(tests/tools/arm-toolchain --env)"
+    # Cargo allows one build at a time in a target directory.
+    export CARGO_TARGET_DIR=$PWD/target/arm RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/arm-rustc
+    export SOLDER_RUNNER=$CARGO_TARGET_ARM_UNKNOWN_LINUX_MUSLEABIHF_RUNNER
+    export SEEDS=0..10 BUG=AckBeforeSync RUST_TEST_THREADS=6
+    cargo test --locked --target "$arm_target" "$@"
+)
+
+part_arm_build() { step arm_test --no-run --lib --test core --test simulation --test integration; }
+
+# The two WAL tests reopen a log once for each of its bytes. ordinary_worlds needs 1000 seeds.
+part_arm_core() {
+    step arm_test --test core --test simulation -- \
+        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip ordinary_worlds
+}
+
+# These tests can use real timeouts, so they must not run at idle priority.
+# Tests in which servers and clients race are left out, because emulation changes the race.
+part_arm_servers() {
+    step arm_test --lib
+    step arm_test --test integration -- config:: joining::simulation:: project::fuzz:: storage::wal_files::
+}
