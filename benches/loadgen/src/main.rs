@@ -299,6 +299,8 @@ async fn watch_fanout(plan: Plan, watchers: usize, events: u64) -> Result<(), Er
     Ok(())
 }
 
+// There is only one value per client, so its size does not matter.
+#[allow(clippy::large_enum_variant)]
 enum Client {
     Grpc(etcd_client::Client),
     Http(Http),
