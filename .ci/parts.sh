@@ -106,7 +106,7 @@ part_test() {
     step bash -c "$command"
 }
 
-part_seeds() { step env SEEDS=0..5000 cargo test --locked --test simulation -- --exact seeds; }
+part_seeds() { step env SEEDS=2500..10000 cargo test --locked --test simulation -- --exact seeds; }
 
 # System tests of the release binary
 
@@ -151,6 +151,8 @@ arm_test() (
     # Cargo allows one build at a time in a target directory.
     export CARGO_TARGET_DIR=$PWD/target/arm RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/arm-rustc
     export SOLDER_RUNNER=$CARGO_TARGET_ARM_UNKNOWN_LINUX_MUSLEABIHF_RUNNER
+    # Compiling with optimization takes longer than these tests run. Cargo.toml still optimizes solder-core.
+    export CARGO_PROFILE_TEST_OPT_LEVEL=0
     export SEEDS=0..10 BUG=AckBeforeSync RUST_TEST_THREADS=6
     cargo test --locked --target "$arm_target" "$@"
 )

@@ -2,12 +2,14 @@
 //!
 //! Run it with `cargo bench --bench simulation`.
 
-#[path = "../tests/core/simulation/mod.rs"]
-mod simulation;
+#[path = "../tests/checkers/mod.rs"]
+pub mod checkers;
+#[path = "../tests/simulation/simulator/mod.rs"]
+mod simulator;
 
 use std::time::Instant;
 
-use simulation::knobs::{Knobs, SECOND};
+use simulator::knobs::{Knobs, SECOND};
 use solder::types::Bugs;
 
 /// The number of replicas, and of operations per simulated second.
@@ -19,7 +21,7 @@ fn main() {
     for (voters, operations) in CASES {
         let knobs = Knobs::calm(voters, operations, SIMULATED_S * SECOND);
         let started = Instant::now();
-        let report = simulation::run_with(1, knobs, Bugs::default()).expect("a run without faults succeeds");
+        let report = simulator::run_with(1, knobs, Bugs::default()).expect("a run without faults succeeds");
         let simulated_s = report.simulated as f64 / 1e6;
         println!(
             "{voters:8}  {operations:12}  {:29.0}  {:.1}/s",

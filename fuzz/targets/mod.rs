@@ -1,4 +1,4 @@
-//! The fuzz targets: what must hold for any bytes from outside. `fuzz/fuzz_targets` and `tests/fuzz` run them.
+//! The fuzz targets: what must hold for any bytes from outside. `fuzz/fuzz_targets` and `tests/project/fuzz` run them.
 //!
 //! A target panics if the tested code panics or contradicts itself.
 

@@ -13,7 +13,7 @@ use crate::{
     logging,
     member::{LeaseNews, Member, OwnLease},
     signal::{Job, finished},
-    types::{Command, Error, LeaseId},
+    types::{Command, Error, LeaseId, scaled},
 };
 
 /// Without its board, a device's state disappears after this time.
@@ -43,7 +43,7 @@ impl Reporter {
         Reporter {
             budget: Budget::new(bytes_a_day),
             reported,
-            lease: OwnLease::new(member.clone(), LEASE),
+            lease: OwnLease::new(member.clone(), scaled(LEASE)),
             retry: Duration::ZERO,
             reporting: None,
             member,

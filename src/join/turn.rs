@@ -7,7 +7,7 @@
 //!   they may also be the cluster's own boards, and this one was given another URL: beside strangers, one board alone founds
 //!   nothing.
 //!
-//! Not here: how the service and members are asked. `tests/founding` runs this against the service's own rules, under faults.
+//! Not here: how the service and members are asked. `tests/joining/simulation` runs this against the service's own rules, under faults.
 
 use super::{id::is_of_secret, url::SECRET_BYTES};
 use crate::peer::PeerUrl;

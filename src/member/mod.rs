@@ -20,7 +20,7 @@
 //! | `threads` | the threads for log, store and flush, and how they exchange jobs and reports with the engine |
 //! | `board` | what this board is, and how it was told to run: options, data directory, hardware, addresses |
 //!
-//! A layer imports only those below it: see `tests/floors.rs`.
+//! A layer imports only those below it: see `tests/project/layers.rs`.
 //!
 //! - Nothing is acknowledged that the log has not synced; after a failed sync nothing is acknowledged at all.
 //! - Nothing on the main thread waits for a disk.

@@ -14,7 +14,7 @@
 //! | `tls` | keys and certificates of boards, which certificates are trusted, handshakes on a thread of their own |
 //! | `protocol` | greetings, frames and limits: bytes, without sockets |
 //!
-//! A layer imports only those below it: see `tests/floors.rs`.
+//! A layer imports only those below it: see `tests/project/layers.rs`.
 //!
 //! - Sending never waits. What does not fit is dropped and counted (`queue` says what and why). Each peer has queues of its own.
 //! - There are two lanes to a peer, so that a heartbeat never waits behind a gigabyte. An Append that is too large for the urgent

@@ -11,7 +11,7 @@ use super::names::key;
 use crate::{
     member::{LeaseNews, Member, OwnLease},
     signal::{Job, finished},
-    types::{Command, DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, TxnRequest},
+    types::{Command, DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, TxnRequest, scaled},
 };
 
 /// Services of a board that has gone disappear after this time. A Wi-Fi that stumbles is back earlier.
@@ -52,7 +52,7 @@ struct Written {
 impl Publisher {
     pub(super) fn new(member: Member) -> Publisher {
         Publisher {
-            lease: OwnLease::new(member.clone(), LEASE),
+            lease: OwnLease::new(member.clone(), scaled(LEASE)),
             member,
             published: Values::new(),
             retry: Instant::now(),

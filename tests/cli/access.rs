@@ -19,7 +19,8 @@ use solder::{
     tls::{Clock, Listening},
 };
 
-use super::{board::Board, support::server::Server};
+use super::board::Board;
+use crate::support::server::Server;
 
 /// It can be reached by https, and has simulated lines.
 pub(crate) fn kitchen() -> Board {

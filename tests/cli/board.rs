@@ -5,7 +5,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use super::support::{runner, server::Server};
+use crate::support::{runner, server::Server};
 
 /// Status, standard output, standard error.
 pub(crate) type Ended = (i32, String, String);

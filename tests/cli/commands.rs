@@ -6,7 +6,8 @@ use std::{
     process::{Child, ChildStdout, Command},
 };
 
-use super::{board::Board, support::server::Server};
+use super::board::Board;
+use crate::support::server::Server;
 
 #[test]
 fn conditional_puts() {

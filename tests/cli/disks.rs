@@ -7,10 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    board::Board,
-    support::{disk::SmallDisk, server::Server},
-};
+use super::board::Board;
+use crate::support::{disk::SmallDisk, server::Server};
 
 const MIB: u64 = 1 << 20;
 

@@ -13,11 +13,10 @@ use std::{
 
 use serde_json::json;
 
-use super::{
-    board::Board,
-    locks::{Running, until},
-    moves::solder,
-    support::client::{Client, b64},
+use super::{board::Board, locks::Running, moves::solder};
+use crate::support::{
+    client::{Client, b64},
+    wait::until,
 };
 
 /// Passes connections on to a server. From the first request for `path` on, no answer comes back, but for that of one renewal of the

@@ -2,7 +2,7 @@
 
 use std::{os::unix::net::UnixDatagram, time::Duration};
 
-use super::support::{
+use crate::support::{
     http::{Connection, Request},
     server::{Server, free_address},
 };

@@ -9,7 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{board::Board, support::server::Server};
+use super::board::Board;
+use crate::support::server::Server;
 
 /// Much longer than any step here takes.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);

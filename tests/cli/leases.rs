@@ -9,7 +9,8 @@ use std::{
 
 use serde_json::json;
 
-use super::{board::Board, support::server::Server};
+use super::board::Board;
+use crate::support::server::Server;
 
 /// Every file with its size and modification time.
 fn state(dir: &Path) -> Vec<(PathBuf, u64, SystemTime)> {

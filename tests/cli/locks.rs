@@ -4,7 +4,6 @@ use std::{
     io::{BufRead as _, BufReader, Read as _},
     os::unix::fs::symlink,
     process::{Child, ChildStdout, Command, Stdio},
-    thread,
     time::{Duration, Instant},
 };
 
@@ -17,11 +16,12 @@ use serde_json::json;
 use super::{
     board::{Board, Ended},
     moves::solder,
-    support::{
-        client::{Client, b64},
-        cluster::Cluster,
-        runner,
-    },
+};
+use crate::support::{
+    client::{Client, b64},
+    cluster::Cluster,
+    runner,
+    wait::until,
 };
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -74,14 +74,6 @@ impl Drop for Running {
 
 fn keys(board: &Board) -> String {
     board.ok(&["get", "--prefix", "door/", "--keys-only"])
-}
-
-pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "never: {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
 }
 
 #[test]
@@ -289,7 +281,7 @@ fn candidates_and_observers() {
 /// A paused board accepts connections, and never answers. The other two go on.
 #[test]
 fn a_command_that_waits_at_a_board_that_hangs() {
-    let mut cluster = Cluster::of(3);
+    let cluster = Cluster::of(3);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut client: Client = cluster.client(leader);
     client.call("/v3/lease/grant", &json!({"ID": "7", "TTL": "1000"})).expect("a lease");

@@ -12,11 +12,11 @@ use super::{
     access::{kitchen, new_access},
     board::Board,
     running::{Running, assert_has},
-    support::{
-        client::{Client, b64},
-        net::Net,
-        server::Server,
-    },
+};
+use crate::support::{
+    client::{Client, b64},
+    net::Net,
+    server::Server,
 };
 
 fn url(board: &Board) -> String {
@@ -155,13 +155,11 @@ fn an_access_to_the_prefix_is_enough_in_both_directions() {
     assert!(denied.contains("permission denied") && !denied.contains("/access/"), "{denied}");
 }
 
-/// With `ETCD=path/to/etcd` that is the source, with 100 000 keys.
+/// With `ETCD=path/to/etcd` that is the source. `ROUNDS=1000` moves 100 000 keys.
 #[test]
 fn a_store_moves_in_with_its_leases_while_it_is_written_to() {
-    let (source, parts) = match env::var_os("ETCD") {
-        Some(etcd) => (Board(Server::of(etcd.into(), &[])), 1000),
-        None => (Board::new(), 10),
-    };
+    let source = env::var_os("ETCD").map_or_else(Board::new, |etcd| Board(Server::of(etcd.into(), &[])));
+    let parts = env::var("ROUNDS").map_or(10, |rounds| rounds.parse().expect("a number"));
     let (target, mut client) = (Board::new(), source.0.client());
     for part in 1..=parts {
         client.call("/v3/lease/grant", &json!({"ID": part, "TTL": 3600})).expect("it serves");

@@ -7,6 +7,7 @@ mod commands;
 mod disks;
 mod hanging;
 mod held;
+mod help;
 mod join;
 mod lamp;
 mod leases;

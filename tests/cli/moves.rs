@@ -6,10 +6,8 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-use super::{
-    scripted::{Reply, Scripted},
-    support::runner,
-};
+use super::scripted::{Reply, Scripted};
+use crate::support::runner;
 
 pub(crate) fn solder(endpoints: &[String], arguments: &[&str]) -> Command {
     let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));

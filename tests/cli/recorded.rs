@@ -6,10 +6,8 @@
 
 use std::{io::Write as _, os::unix::fs::symlink, path::Path, process::Stdio};
 
-use super::{
-    scripted::{Asked, Reply, Scripted},
-    support::runner,
-};
+use super::scripted::{Asked, Reply, Scripted};
+use crate::support::runner;
 
 #[derive(Default)]
 struct Case {

@@ -1,4 +1,4 @@
-//! `solder render`, and `watch --retry`: a change reaches its program, also after failures. `tests/render.sh` has real programs and power cuts.
+//! `solder render`, and `watch --retry`: a change reaches its program, also after failures. `tests/system/render.sh` has real programs and power cuts.
 
 use std::{
     fs,
@@ -13,8 +13,8 @@ use tempfile::TempDir;
 use super::{
     board::Board,
     running::{Running, assert_has},
-    support::{client::b64, server::Server},
 };
+use crate::support::{client::b64, server::Server};
 
 /// The program has read what is in `loaded`. Its reload fails while there is a file `broken`.
 const RENDER: [&str; 5] =

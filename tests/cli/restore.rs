@@ -4,10 +4,8 @@ use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Stdio};
 
 use tempfile::TempDir;
 
-use super::{
-    board::Ended,
-    support::{runner, server::free_address},
-};
+use super::board::Ended;
+use crate::support::{runner, server::free_address};
 
 /// With a file `broken`, each start fails.
 const SYSTEMCTL: &str = r#"#!/bin/sh

@@ -3,14 +3,13 @@
 use std::{
     fs,
     process::{Child, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 
 use super::lamp::PATIENCE;
+use crate::support::wait::until_ok;
 
 pub(crate) struct Running {
     child: Child,
@@ -30,11 +29,7 @@ impl Running {
 
     #[track_caller]
     pub(crate) fn until(&self, mut holds: impl FnMut() -> bool) {
-        let deadline = Instant::now() + PATIENCE;
-        while !holds() {
-            assert!(Instant::now() < deadline, "waited in vain; the command said: {}", self.errors());
-            thread::sleep(Duration::from_millis(50));
-        }
+        until_ok(PATIENCE, || if holds() { Ok(()) } else { Err(self.errors()) });
     }
 
     #[track_caller]

@@ -4,27 +4,21 @@ use std::{
     io::{BufRead as _, BufReader},
     net::TcpListener,
     process::Stdio,
-    thread,
-    time::Instant,
 };
 
-use super::{board::Board, lamp::PATIENCE, support::server::Server};
+use super::{board::Board, lamp::PATIENCE};
+use crate::support::{server::Server, wait::until_ok};
 
 fn board() -> Board {
     Board(Server::with(&["--no-mdns"]))
 }
 
 /// Waits until a command ends as wanted, and returns its output.
-fn until(board: &Board, command: &[&str], is_wanted: impl Fn(i32, &str) -> bool) -> String {
-    let begun = Instant::now();
-    loop {
-        let (status, output, errors) = board.run(command);
-        if is_wanted(status, &output) {
-            return output;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{command:?}: {status} {output} {errors}");
-        thread::sleep(std::time::Duration::from_millis(50));
-    }
+fn wait_for_output(board: &Board, command: &[&str], is_wanted: impl Fn(i32, &str) -> bool) -> String {
+    until_ok(PATIENCE, || match board.run(command) {
+        (status, output, _) if is_wanted(status, &output) => Ok(output),
+        other => Err((command, other)),
+    })
 }
 
 #[test]
@@ -38,7 +32,7 @@ fn a_service_outlives_its_board() {
     assert!(place.ends_with(&format!(":{port}\n")), "{place}");
     board.0.kill();
     board.0.start();
-    let listed = until(&board, &["service", "list"], |_, output| output.contains("healthy"));
+    let listed = wait_for_output(&board, &["service", "list"], |_, output| output.contains("healthy"));
     let json = board.ok(&["service", "list", "-w", "json"]);
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!(json["web"].as_object().map(serde_json::Map::len), Some(1), "{json}");
@@ -48,7 +42,7 @@ fn a_service_outlives_its_board() {
     assert!(overview.starts_with("1 board: ") && overview.contains("\n1 service: good\n"), "{overview}");
     let removed = board.ok(&["service", "rm", "web"]);
     assert!(removed.contains("web is no longer served here"), "{removed}");
-    until(&board, &["service", "resolve", "web"], |status, _| status != 0);
+    wait_for_output(&board, &["service", "resolve", "web"], |status, _| status != 0);
     let (status, _, errors) = board.run(&["service", "rm", "web"]);
     assert!(status != 0 && errors.contains("serves no web"), "{errors}");
     board.0.kill();
@@ -60,7 +54,8 @@ fn the_status_tells_what_has_failed() {
     let board = board();
     let closed = TcpListener::bind("0.0.0.0:0").expect("a free port").local_addr().expect("bound");
     board.run(&["service", "add", "web", "--port", &closed.port().to_string()]);
-    let overview = until(&board, &["status"], |status, output| status == 1 && output.contains("refused"));
+    let overview =
+        wait_for_output(&board, &["status"], |status, output| status == 1 && output.contains("refused"));
     assert!(overview.contains("\n1 service: 1 failed\n  web on "), "{overview}");
     let (status, json, _) = board.run(&["status", "-w", "json"]);
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
@@ -75,12 +70,12 @@ fn a_command_is_a_service_as_long_as_it_runs() {
         .stdin(std::process::Stdio::piped())
         .spawn()
         .expect("it starts");
-    until(&board, &["service", "resolve", "job"], |status, output| {
+    wait_for_output(&board, &["service", "resolve", "job"], |status, output| {
         status == 0 && output.ends_with(":4711\n")
     });
     drop(running.stdin.take());
     assert_eq!(running.wait().expect("it ends").code(), Some(3));
-    until(&board, &["service", "resolve", "job"], |status, _| status != 0);
+    wait_for_output(&board, &["service", "resolve", "job"], |status, _| status != 0);
 }
 
 #[test]

@@ -5,17 +5,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    board::Board,
-    support::{
-        http::{Connection, Request},
-        server::Server,
-    },
+use super::board::Board;
+use crate::support::{
+    http::{Connection, Request},
+    server::Server,
 };
 
 fn metric(board: &Board, name: &str) -> f64 {
     let mut connection = Connection::open(board.0.address()).expect("it accepts");
-    let answer = connection.call(&Request::get("/metrics")).expect("an answer").text();
+    let answer = connection.call(&Request::get("/metrics")).expect("an answer").text().to_owned();
     let value = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).map(str::to_owned);
     value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no {name} in {answer}"))
 }

@@ -16,8 +16,8 @@ use super::{
     board::Board,
     moves::solder,
     scripted::{Reply, Scripted},
-    support::runner,
 };
+use crate::support::runner;
 
 /// A terminal: the test's end, and that of the program.
 fn terminal() -> (File, File) {

@@ -1,9 +1,7 @@
 //! Users, roles and passwords, with a running server.
 
-use super::{
-    board::Board,
-    support::http::{Connection, Request},
-};
+use super::board::Board;
+use crate::support::http::{Connection, Request};
 
 fn ready() -> Board {
     let board = Board::new();

@@ -5,16 +5,17 @@ use std::os::unix::fs::symlink;
 use super::{
     moves::solder,
     scripted::{Reply, Scripted},
-    support::{
-        http::{Connection, Request},
-        runner,
-        server::Server,
-    },
+};
+use crate::support::{
+    http::{Connection, Request},
+    runner,
+    server::Server,
+    skip,
 };
 
 fn written(server: &Server) -> Option<u64> {
     let page = Connection::open(server.address()).and_then(|mut http| http.call(&Request::get("/metrics")));
-    let page = page.expect("an answer").text();
+    let page = page.expect("an answer").text().to_owned();
     let total = page.lines().find_map(|line| line.strip_prefix("solder_disk_written_bytes_total "));
     total.map(|bytes| bytes.parse().expect("a number"))
 }
@@ -26,7 +27,7 @@ fn blocks_are_counted() {
     let server = Server::fresh();
     let Some(before) = written(&server) else {
         assert!(server.log_text().contains("in memory"), "{}", server.log_tail());
-        crate::support::net::loudly("SKIPPED: the temporary directory is in memory");
+        skip::unsupported("the temporary directory is in memory, so writes are not counted");
         return;
     };
     let mut client = server.client();

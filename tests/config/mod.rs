@@ -1,12 +1,5 @@
 //! Settings: their priority, refused ones with their messages, and `solder check-config`.
 
-use crate::support::golden;
-use crate::support::runner;
-
-mod devices;
-mod service;
-mod services;
-
 use std::{fs, path::Path, time::Duration};
 
 use clap::Parser;
@@ -16,6 +9,13 @@ use solder::{
     member::{AutoCompaction, Autopilot},
 };
 use tempfile::TempDir;
+
+use crate::support::{golden, runner};
+
+mod devices;
+mod service;
+mod services;
+mod state_directory;
 
 #[derive(Parser)]
 struct Line {
@@ -605,7 +605,11 @@ fn every_profile_resolves() {
             assert_eq!(told, settings, "{report}");
         }
     }
-    golden::check("tests/boards.golden", &lines, "UPDATE_GOLDENFILES=1 cargo test --test config");
+    golden::check(
+        "tests/config/boards.golden",
+        &lines,
+        "UPDATE_GOLDENFILES=1 cargo test --test integration config::",
+    );
 }
 
 #[test]
@@ -642,7 +646,11 @@ fn check_config_reports_all_settings_and_their_sources() {
     told += &config::check(&Flags::default(), &machine("")).expect("defaults");
     told += "\n$ SOLDER_ELECTION_TIMEOUT=3000 SOLDER_CORS=* solder check-config --config-file FILE --board auto --snapshot-count 5 --max-txn-ops 64\n";
     told += &config::check(&flags(&line), &small_disk).expect("a board").replace(&path, "FILE");
-    golden::check("tests/config/checked.golden", &told, "UPDATE_GOLDENFILES=1 cargo test --test config");
+    golden::check(
+        "tests/config/checked.golden",
+        &told,
+        "UPDATE_GOLDENFILES=1 cargo test --test integration config::",
+    );
 }
 
 /// The command itself, with its exit status.

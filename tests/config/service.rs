@@ -11,6 +11,7 @@ use solder::{logging, run::notify};
 use tempfile::TempDir;
 
 use super::{file, runner, settings};
+use crate::support::skip;
 
 #[test]
 fn the_example_is_a_valid_configuration_file() {
@@ -51,7 +52,7 @@ fn the_units_are_valid() {
         std::process::Command::new("systemd-analyze").args(["verify", "--man=no"]).args(paths).output();
     match verified {
         Ok(output) => assert!(output.status.success() && output.stderr.is_empty(), "{output:?}"),
-        Err(error) => eprintln!("SKIPPED: systemd-analyze: {error}"),
+        Err(error) => skip::missing(&format!("the program systemd-analyze: {error}")),
     }
 }
 
@@ -77,7 +78,7 @@ fn what_the_service_manager_hears() {
     let socket = UnixDatagram::bind(&path).expect("a socket");
     socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a time-out");
     let mut process = runner::command(std::env::current_exe().expect("this test"));
-    process.args(["--ignored", "--exact", "service::speaks_to_the_service_manager", "--nocapture"]);
+    process.args(["--ignored", "--exact", "config::service::speaks_to_the_service_manager", "--nocapture"]);
     let journal = directory.path().join("journal");
     let stream = File::create(&journal).expect("a file");
     let is_at = stream.metadata().expect("a file");

@@ -1,6 +1,6 @@
 //! The outputs of a board: each rule by itself, and random runs in which every change of a level must have its cause.
 //!
-//! `SEED=n cargo test --test device random` repeats one run, and `SEEDS=a..b` makes several.
+//! `SEED=n cargo test --test core device::random` repeats one run, and `SEEDS=a..b` makes several.
 
 use crate::support::seeds;
 
@@ -371,7 +371,7 @@ fn random() {
             world.seen
         });
         let run = run.unwrap_or_else(|cause| {
-            eprintln!("repeat it with: SEED={seed} cargo test --test device random");
+            eprintln!("repeat it with: SEED={seed} cargo test --test core device::random");
             std::panic::resume_unwind(cause)
         });
         seen.add(&run);

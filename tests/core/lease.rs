@@ -1,6 +1,6 @@
 //! The lessor: its rules one by one, and random runs compared with a model of what clients were promised.
 //!
-//! `SEED=n cargo test --test lease random` repeats one run, and `SEEDS=n` makes that many.
+//! `SEED=n cargo test --test core lease::random` repeats one run, and `SEEDS=n` makes that many.
 
 use crate::support::seeds;
 
@@ -233,7 +233,7 @@ fn random() {
             board.seen
         });
         let run = run.unwrap_or_else(|cause| {
-            eprintln!("repeat it with: SEED={seed} cargo test --test lease random");
+            eprintln!("repeat it with: SEED={seed} cargo test --test core lease::random");
             std::panic::resume_unwind(cause)
         });
         seen.revoked += run.revoked;

@@ -1,10 +1,11 @@
-//! Data of released versions can be read. `tests/wal_files` reads the samples of the log. This file tests the store's database, which
+//! Data of released versions can be read. `tests/storage/wal_files` reads the samples of the log. This file tests the store's database, which
 //! only boards with the same word and page size can open; others must refuse it.
 //!
 //! `UPDATE_GOLDENFILES=1` writes the sample of a version without one. Existing samples are never rewritten.
 
 use std::{env, fs, path::Path, sync::Arc};
 
+use crate::support::skip;
 use solder::{store::*, types::*};
 use tempfile::TempDir;
 
@@ -24,7 +25,7 @@ fn ours() -> &'static Path {
 fn can_be_read_here() -> bool {
     let fits = rustix::param::page_size() == 4096 && cfg!(target_endian = "little");
     if !fits {
-        eprintln!("SKIPPED: {} was written on a board with other pages", ours().display());
+        skip::unsupported("the sample database needs 4 KiB pages and little-endian numbers");
     }
     fits
 }

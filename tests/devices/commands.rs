@@ -10,15 +10,14 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    PATIENCE,
-    commands::{ok, run_at},
+use crate::{
+    cluster::members::commands::{ok, run_at},
     support::{
         cluster::Cluster,
-        http::{Connection, Request},
-        server::{free_address, is_etcd},
+        http::{Connection, PATIENCE, Request},
+        server::{free_address, skip_on_etcd},
+        wait::until,
     },
-    until,
 };
 
 const LAMP: &str = "devices/m0/GPIO6";
@@ -60,12 +59,12 @@ fn command(cluster: &Cluster, place: usize, value: &str) -> (u16, String) {
     let Ok(mut connection) = Connection::open(cluster.address(place)) else { return (0, String::new()) };
     connection.set_patience(PATIENCE).expect("a socket");
     let answer = connection.call(&request).expect("an answer");
-    (answer.status, answer.text())
+    (answer.status, answer.text().to_owned())
 }
 
 #[test]
 fn a_button_of_one_board_switches_a_lamp_of_another() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = boards();
@@ -100,7 +99,7 @@ fn a_button_of_one_board_switches_a_lamp_of_another() {
 
 #[test]
 fn after_a_withdrawn_command_a_board_starts_with_the_one_before() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = boards();
@@ -127,7 +126,7 @@ fn after_a_withdrawn_command_a_board_starts_with_the_one_before() {
 /// Each command has a time limit, so the board first asks whether it still counts.
 #[test]
 fn commands_for_many_devices_at_once_all_count() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let cluster = boards();
@@ -148,7 +147,7 @@ fn commands_for_many_devices_at_once_all_count() {
 
 #[test]
 fn a_board_without_the_majority_obeys_its_own_commands() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = boards();
@@ -205,7 +204,7 @@ pub(super) fn reported(stream: &mut TcpStream) -> (u16, u32) {
 #[test]
 fn programs_for_pigpio_use_the_lines_of_any_board() {
     let [read, write, notify, watchdog, open] = [3, 4, 19, 9, 99];
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of(3);
@@ -274,7 +273,7 @@ fn programs_for_pigpio_use_the_lines_of_any_board() {
 /// An output that a program switches, and a number that another prints.
 #[test]
 fn programs_are_devices() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of(3);

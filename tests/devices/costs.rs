@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo build --release
-//! SOLDER_UNDER_TEST=target/release/solder cargo test --test members what_devices_cost -- --ignored --nocapture
+//! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_devices_cost -- --ignored --nocapture
 //! ```
 //!
 //! Three boards are processes on this machine, and have ten outputs each. Their data is in `TMPDIR`.
@@ -17,15 +17,12 @@ use std::{
 
 use tempfile::TempDir;
 
-use super::{
-    PATIENCE,
-    devices::{is, pigpio, reported},
-    support::{
-        cluster::Cluster,
-        http::{Connection, Request},
-        server::free_address,
-    },
-    until,
+use super::commands::{is, pigpio, reported};
+use crate::support::{
+    cluster::Cluster,
+    http::{Connection, PATIENCE, Request},
+    server::free_address,
+    wait::until,
 };
 
 const DEVICES: usize = 10;
@@ -106,10 +103,12 @@ fn what_devices_cost() {
             let value: &[u8] = if number % 2 == 0 { b"on" } else { b"off" };
             let path = "/kv/devices/m0/lamp0/set";
             let begun = Instant::now();
-            client.send(&Request { method: "PUT", ..Request::post(path, value) }).expect("it listens");
+            client
+                .write_request(&Request { method: "PUT", ..Request::post(path, value) })
+                .expect("it listens");
             reported(&mut edges);
             let took = begun.elapsed();
-            assert_eq!(client.receive(false).expect("an answer").status, 200);
+            assert_eq!(client.receive().status, 200);
             // As far apart as presses, so that each has a report of its own.
             thread::sleep(Duration::from_millis(150));
             took

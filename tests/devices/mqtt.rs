@@ -14,12 +14,10 @@ use rustls::{ServerConnection, StreamOwned};
 use serde_json::Value;
 use solder::tls::{self, Clock};
 
-use super::{
-    PATIENCE,
-    commands::{ok, run_at},
-    devices::{is, lists, value},
-    support::{certificates::certify, cluster::Cluster, server::is_etcd},
-    until,
+use super::commands::{is, lists, value};
+use crate::{
+    cluster::members::commands::{ok, run_at},
+    support::{certificates::certify, cluster::Cluster, http::PATIENCE, server::skip_on_etcd, wait::until},
 };
 
 const CONNECT: u8 = 1;
@@ -229,7 +227,7 @@ fn publisher(cluster: &mut Cluster, place: usize, url: &str) {
 
 #[test]
 fn the_broker_is_corrected_and_its_commands_are_obeyed() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let broker = Broker::start();
@@ -289,7 +287,7 @@ fn the_broker_is_corrected_and_its_commands_are_obeyed() {
 /// The right of a client to open the door may have ended meanwhile.
 #[test]
 fn a_lock_obeys_no_other_machine_while_its_board_is_cut_off() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let broker = Broker::start();
@@ -318,7 +316,7 @@ fn a_lock_obeys_no_other_machine_while_its_board_is_cut_off() {
 
 #[test]
 fn clusters_at_one_broker_have_topics_of_their_own() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let broker = Broker::start();
@@ -348,7 +346,7 @@ fn clusters_at_one_broker_have_topics_of_their_own() {
 /// The broker's certificate is of a CA that only the settings name.
 #[test]
 fn devices_are_published_by_tls() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let folder = tempfile::TempDir::new().expect("a temporary directory");

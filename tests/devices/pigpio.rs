@@ -4,15 +4,15 @@ use std::{fs, net::TcpStream};
 
 use tempfile::TempDir;
 
-use super::{
-    PATIENCE,
-    commands::ok,
-    devices::{is, pigpio, reported},
+use super::commands::{is, pigpio, reported};
+use crate::{
+    cluster::members::commands::ok,
     support::{
         cluster::Cluster,
-        server::{free_address, is_etcd},
+        http::PATIENCE,
+        server::{free_address, skip_on_etcd},
+        wait::until,
     },
-    until,
 };
 
 const MODE: u32 = 0;
@@ -61,7 +61,7 @@ fn board() -> (Cluster, TempDir, impl Fn() -> TcpStream) {
 /// pigpio.py reads the levels when it connects, and finds an edge by comparing each report with the one before.
 #[test]
 fn a_program_sees_the_first_edge_after_a_pull() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let (_cluster, _folder, connect) = board();
@@ -89,7 +89,7 @@ fn a_program_sees_the_first_edge_after_a_pull() {
 #[test]
 fn pulses_are_what_programs_have_set() {
     let (not_pwm, not_servo) = (-92, -93);
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let (cluster, _folder, connect) = board();
@@ -123,7 +123,7 @@ fn pulses_are_what_programs_have_set() {
 /// gpiozero's `close()` makes an input of the line and then ends its pull, which it refuses for outputs.
 #[test]
 fn a_program_closes_an_output_of_the_settings() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let (cluster, _folder, connect) = board();

@@ -8,20 +8,19 @@ use std::{
 
 use rustix::process::Signal;
 
-use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, losses::is_voter, refused::how_it_ended, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    boards_that_ask_at_once_get_different_names,
-    identical_boards_found_a_cluster_together,
-    learners_beyond_the_limit_are_refused,
-    voters_have_the_ca_key_from_the_start,
-    a_forced_new_cluster_without_the_ca_key_gets_a_new_ca
-];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    losses::is_voter,
+    refused::how_it_ended,
+    site::Site,
+};
+use crate::support::{cluster::name, wait::TIMEOUT};
 
 /// Waits for each of these boards, and gives those that serve, and the last log lines of those that have ended.
 fn what_became(site: &mut Site, who: &[usize]) -> (Vec<usize>, Vec<String>) {
     let (mut serve, mut words) = (Vec::new(), Vec::new());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for place in who {
         loop {
             if site.boards[*place].ended().is_some() {
@@ -32,7 +31,7 @@ fn what_became(site: &mut Site, who: &[usize]) -> (Vec<usize>, Vec<String>) {
                 serve.push(*place);
                 break;
             }
-            assert!(Instant::now() < deadline, "{}\n{}", name(*place), site.last_words());
+            assert!(Instant::now() < deadline, "{}\n{}", name(*place), site.log_tails());
             thread::sleep(Duration::from_millis(20));
         }
     }
@@ -44,6 +43,7 @@ const CROWDED: Duration = Duration::from_millis(700);
 
 /// The boards 3 to 8 are copies of one image. All of them ask while the cluster cannot commit anything, and are admitted
 /// together.
+#[test]
 fn boards_that_ask_at_once_get_different_names() {
     let host = |place| if place < 3 { name(place) } else { "same".to_owned() };
     let Some(mut site) = Site::with_hosts(9, host) else { return };
@@ -53,7 +53,7 @@ fn boards_that_ask_at_once_get_different_names() {
     is_one_cluster(&site, &[0, 1, 2], 3, &book);
     // Boards ask each of the three members.
     let urls = [0, 1, 2].map(|place| site.invite(place, &[]));
-    let leader = site.leader(&[0, 1, 2]);
+    let leader = site.leader_among(&[0, 1, 2]);
     let others: Vec<usize> = (0..3).filter(|place| *place != leader).collect();
     others.iter().for_each(|place| site.boards[*place].signal(Signal::STOP));
     for place in 3..7 {
@@ -66,7 +66,7 @@ fn boards_that_ask_at_once_get_different_names() {
     others.iter().for_each(|place| site.boards[*place].signal(Signal::CONT));
     (3..7).for_each(|place| site.wait_until_serving(place));
     let (chosen, refused) = what_became(&mut site, &[7, 8]);
-    assert_eq!(chosen.len(), 1, "{refused:?}\n{}", site.last_words());
+    assert_eq!(chosen.len(), 1, "{refused:?}\n{}", site.log_tails());
     assert!(refused[0].contains("\"chosen\" already"), "{refused:?}");
     let members = site.members(0);
     let names: BTreeSet<&str> = members.iter().filter_map(|member| member["name"].as_str()).collect();
@@ -77,9 +77,10 @@ fn boards_that_ask_at_once_get_different_names() {
 
 /// Three boards have copies of one image, and network cards with the same address. They found a cluster together, and none of
 /// them is taken for another one that has lost its data.
+#[test]
 fn identical_boards_found_a_cluster_together() {
     let Some(mut site) = Site::with_hosts(3, |_| "same".to_owned()) else { return };
-    site.all().iter().for_each(|place| site.net.add_card(*place, "00:11:22:33:44:55"));
+    site.all().iter().for_each(|place| site.net().add_card(*place, "00:11:22:33:44:55"));
     site.start_service();
     let url = site.new_token(3);
     site.all().iter().for_each(|place| site.serve(*place, &["--discovery", &url]));
@@ -90,6 +91,7 @@ fn identical_boards_found_a_cluster_together() {
 }
 
 /// A board that is refused because the limit is reached does not use up the invitation.
+#[test]
 fn learners_beyond_the_limit_are_refused() {
     let Some(mut site) = Site::build(5) else { return };
     let mut book = Book::new();
@@ -100,7 +102,7 @@ fn learners_beyond_the_limit_are_refused() {
     thread::sleep(CROWDED);
     site.boards[0].signal(Signal::CONT);
     let (mut serve, refused) = what_became(&mut site, &[1, 2, 3, 4]);
-    assert_eq!((serve.len(), refused.len()), (2, 2), "{refused:?}\n{}", site.last_words());
+    assert_eq!((serve.len(), refused.len()), (2, 2), "{refused:?}\n{}", site.log_tails());
     assert!(
         refused.iter().all(|line| line.contains("as many learners as --max-learners allows")),
         "{refused:?}"
@@ -113,6 +115,7 @@ fn learners_beyond_the_limit_are_refused() {
 
 /// A member receives the CA's key before it becomes a voter. So boards can still join if the first board is lost just after
 /// others have become voters.
+#[test]
 fn voters_have_the_ca_key_from_the_start() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
@@ -121,7 +124,7 @@ fn voters_have_the_ca_key_from_the_start() {
     let place_of = |member: &serde_json::Value| {
         (0..4).find(|place| member["name"] == name(*place).as_str()).expect("it has a name")
     };
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let voters: Vec<usize> = site.members(0).iter().filter(|one| is_voter(one)).map(place_of).collect();
         for place in &voters {
@@ -130,7 +133,7 @@ fn voters_have_the_ca_key_from_the_start() {
                 key.exists(),
                 "{} votes, but has no CA key to admit boards\n{}",
                 name(*place),
-                site.last_words()
+                site.log_tails()
             );
         }
         // The first board shows a change before the others have it.
@@ -138,7 +141,7 @@ fn voters_have_the_ca_key_from_the_start() {
         if voters.len() == 3 && (1..3).all(knows) {
             break;
         }
-        assert!(Instant::now() < deadline, "{voters:?} vote\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "{voters:?} vote\n{}", site.log_tails());
     }
     site.boards[0].kill();
     site.wait_until_serving(1);
@@ -151,6 +154,7 @@ fn voters_have_the_ca_key_from_the_start() {
 
 /// In a cluster of two boards, only the first is a voter and has the CA's key. If it is lost, the other founds a new cluster with
 /// a new CA.
+#[test]
 fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
@@ -166,17 +170,17 @@ fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     site.boards[1].kill();
     site.serve(1, &["--force-new-cluster"]);
     site.wait_until_serving(1);
-    site.wait_for_word(1, "making a new CA");
+    site.wait_for_log(1, "making a new CA");
     assert_ne!(site.status_in_time(1).cluster, was);
     let url = site.invite(1, &[]);
     site.join(2, &url);
     // A URL that the old cluster has printed is of no use in the new one.
     let elsewhere =
-        old.replace(&site.net.address(0, 2380).to_string(), &site.net.address(1, 2380).to_string());
+        old.replace(&site.net().address(0, 2380).to_string(), &site.net().address(1, 2380).to_string());
     site.serve(3, &["--discovery", &elsewhere]);
     let line = how_it_ended(&mut site, 3);
     assert!(line.contains("is not of the cluster that the URL is for"), "{line}");
-    site.lose_disk(3);
+    site.wipe(3);
     is_one_cluster(&site, &[1, 2], 1, &book);
     // A restart makes no difference.
     site.boards[1].kill();
@@ -189,12 +193,13 @@ fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     }
     site.serve(2, &["--force-new-cluster"]);
     site.wait_until_serving(2);
-    let again = url.replace(&site.net.address(1, 2380).to_string(), &site.net.address(2, 2380).to_string());
-    site.lose_disk(0);
+    let again =
+        url.replace(&site.net().address(1, 2380).to_string(), &site.net().address(2, 2380).to_string());
+    site.wipe(0);
     site.serve(0, &["--discovery", &again]);
     let line = how_it_ended(&mut site, 0);
     assert!(line.contains("has no valid token"), "{line}");
-    site.lose_disk(0);
+    site.wipe(0);
     let url = site.invite(2, &[]);
     site.join(0, &url);
     is_one_cluster(&site, &[0, 2], 1, &book);

@@ -1,13 +1,14 @@
 //! Tests boards that come back with their keys, but without their data. A board is identified by its key, but a member that has
 //! forgotten its votes must not continue as this member. The board is refused, and the log line says what to do.
 
-use crate::{joining::{invited::{first_board, listed_with}, judge::{Book, is_one_cluster}, losses::{REPLACE_AFTER, id_of}, refused::how_it_ended, runner::{Scene, scenes}, site::Site}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    a_member_that_lost_its_data_is_refused,
-    a_removed_board_with_its_old_key_is_refused,
-    a_founder_that_lost_its_data_founds_no_second_cluster
-];
+use super::{
+    invited::{first_board, listed_with},
+    judge::{Book, is_one_cluster},
+    losses::{REPLACE_AFTER, id_of},
+    refused::how_it_ended,
+    site::Site,
+};
+use crate::support::cluster::unsigned;
 
 /// Starts the board twice. Each time it must end with a line that has all these words.
 fn ends_with(site: &mut Site, place: usize, words: &[&str]) {
@@ -20,9 +21,10 @@ fn ends_with(site: &mut Site, place: usize, words: &[&str]) {
 
 fn ids(site: &Site, at: usize) -> Vec<u64> {
     let members = site.members(at);
-    members.iter().map(|member| crate::joining::site::unsigned(&member["ID"])).collect()
+    members.iter().map(|member| unsigned(&member["ID"])).collect()
 }
 
+#[test]
 fn a_member_that_lost_its_data_is_refused() {
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
@@ -35,12 +37,13 @@ fn a_member_that_lost_its_data_is_refused() {
     site.lose_data(1);
     ends_with(&mut site, 1, &[&format!("{id:x}"), "has lost its data", "whole data directory"]);
     assert_eq!(ids(&site, 0), before);
-    site.lose_disk(1);
+    site.wipe(1);
     site.join(1, &url);
     assert_ne!(id_of(&site, 1), id, "a board without its old data must get a new id");
     is_one_cluster(&site, &site.all(), 1, &book);
 }
 
+#[test]
 fn a_removed_board_with_its_old_key_is_refused() {
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
@@ -60,7 +63,7 @@ fn a_removed_board_with_its_old_key_is_refused() {
     ends_with(&mut site, 1, &words);
     assert_eq!(ids(&site, 0).len(), 1, "a removed board was admitted again");
     // With a new key it counts as a new board, but the invitation was for one board only.
-    site.lose_disk(1);
+    site.wipe(1);
     ends_with(&mut site, 1, &["as many boards as it is for", "solder invite"]);
     let again = site.invite(0, &["--uses=1"]);
     site.join(1, &again);
@@ -69,19 +72,20 @@ fn a_removed_board_with_its_old_key_is_refused() {
 }
 
 /// The founder must not found a second cluster with the same token.
+#[test]
 fn a_founder_that_lost_its_data_founds_no_second_cluster() {
     let Some(mut site) = Site::build(3) else { return };
     site.start_service();
     let url = site.new_token(3);
     site.serve(0, &["--discovery", &url, REPLACE_AFTER]);
-    site.wait_for_word(0, "this board founds the cluster, which waits for 3 boards");
+    site.wait_for_log(0, "this board founds the cluster, which waits for 3 boards");
     [1, 2].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     site.boards[0].kill();
     site.lose_data(0);
     ends_with(&mut site, 0, &["founded the cluster", "has lost its data", "solder invite"]);
     // The advice in the line works. The others have received the CA's key about when they became voters.
-    site.lose_disk(0);
+    site.wipe(0);
     let url = site.invite(1, &[]);
     site.join(0, &url);
     is_one_cluster(&site, &site.all(), 3, &Book::new());

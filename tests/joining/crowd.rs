@@ -2,13 +2,15 @@
 
 use std::time::Instant;
 
-use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster, voters_of}, runner::{Scene, scenes}, site::Site, together::VOTERS_MAX}};
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster, voters_of},
+    site::Site,
+    together::VOTERS_MAX,
+};
+use crate::support::{skip::print_uncaptured, wait::TIMEOUT};
 
-pub(crate) const SCENES: &[Scene] = scenes![twenty_boards_join_ten_at_a_time];
-
-/// Run by hand only.
-pub(crate) const BY_HAND: &[Scene] = scenes![time_until_a_new_board_serves];
-
+#[test]
 fn twenty_boards_join_ten_at_a_time() {
     let Some(mut site) = Site::build(23) else { return };
     let mut book = Book::new();
@@ -16,8 +18,7 @@ fn twenty_boards_join_ten_at_a_time() {
     (1..3).for_each(|place| site.join(place, &url));
     for number in 0..500 {
         let (key, value) = (format!("book/{number}"), number.to_string());
-        site.client(0, crate::joining::site::PATIENCE, |client| client.put(key.as_bytes(), value.as_bytes()))
-            .expect("it serves");
+        site.client(0, TIMEOUT, |client| client.put(key.as_bytes(), value.as_bytes())).expect("it serves");
         book.insert(key, value);
     }
     for more in [3..13, 13..23] {
@@ -29,7 +30,9 @@ fn twenty_boards_join_ten_at_a_time() {
 }
 
 /// Measures the time from the start of a new board's process until it serves, with little and with more data. Run by hand, with a
-/// release build: `cargo test --release --test joining time_until -- --ignored --nocapture`
+/// release build: `cargo test --release --test integration time_until -- --ignored --nocapture`
+#[test]
+#[ignore = "a long measurement"]
 fn time_until_a_new_board_serves() {
     let Some(mut site) = Site::build(12) else { return };
     let mut book = Book::new();
@@ -37,16 +40,15 @@ fn time_until_a_new_board_serves() {
     for (boards, keys) in [(1..6, 0), (6..11, 10_000)] {
         for number in 0..keys {
             let key = format!("k/{number}");
-            let put =
-                site.client(0, crate::joining::site::PATIENCE, |client| client.put(key.as_bytes(), &[b'.'; 100]));
+            let put = site.client(0, TIMEOUT, |client| client.put(key.as_bytes(), &[b'.'; 100]));
             put.expect("it serves");
         }
         for place in boards {
             let began = Instant::now();
             site.join(place, &url);
             let took = began.elapsed();
-            loudly(&format!("a blank board serves after {took:?}, with {keys} keys"));
-            assert!(took.as_secs() < 3, "{took:?}\n{}", site.last_words());
+            print_uncaptured(&format!("a blank board serves after {took:?}, with {keys} keys"));
+            assert!(took.as_secs() < 3, "{took:?}\n{}", site.log_tails());
         }
     }
 }

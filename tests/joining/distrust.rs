@@ -1,10 +1,14 @@
 //! Tests URLs with several hosts of which some are unreachable and others belong to another cluster.
 
-use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, refused::is_refused, runner::{Scene, scenes}, site::Site}};
-
-pub(crate) const SCENES: &[Scene] = scenes![hosts_of_another_cluster_do_not_end_the_search];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    refused::is_refused,
+    site::Site,
+};
 
 /// A host of another cluster is a reason to give up only if no other host can be the right one.
+#[test]
 fn hosts_of_another_cluster_do_not_end_the_search() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
@@ -17,16 +21,16 @@ fn hosts_of_another_cluster_do_not_end_the_search() {
     }
     let hosts = |places: &[usize]| {
         let hosts: Vec<String> =
-            places.iter().map(|place| site.net.address(*place, 2380).to_string()).collect();
+            places.iter().map(|place| site.net().address(*place, 2380).to_string()).collect();
         format!("https://{}/join/{rest}", hosts.join(","))
     };
     let (strangers, mixed) = (hosts(&[1, 2]), hosts(&[1, 0, 2]));
     let words = ["is not of the cluster that the URL is for", "solder invite"];
     is_refused(&mut site, 3, &["--discovery", &strangers], &words);
-    site.net.unplug(0);
+    site.net().unplug(0);
     site.serve(3, &["--discovery", &mixed]);
-    site.wait_for_word(3, "waiting to join the cluster");
+    site.wait_for_log(3, "waiting to join the cluster");
     assert!(site.boards[3].ended().is_none(), "{}", site.boards[3].log_tail());
-    site.net.plug(0);
+    site.net().plug(0);
     is_one_cluster(&site, &[0, 3], 1, &book);
 }

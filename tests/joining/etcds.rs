@@ -12,9 +12,11 @@ use std::{
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{support::net::loudly, joining::{judge::{Book, is_one_cluster}, runner::{Scene, scenes}, site::{PATIENCE, Site}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![etcd_members_and_solder_boards_use_one_discovery_service];
+use super::{
+    judge::{Book, is_one_cluster},
+    site::Site,
+};
+use crate::support::{skip, wait::TIMEOUT};
 
 struct Etcds(Vec<Child>);
 
@@ -29,7 +31,7 @@ impl Drop for Etcds {
 
 /// Starts an etcd with the flags that a member of a cluster of several needs.
 fn etcd(site: &Site, place: usize, binary: &PathBuf, url: &str, home: &TempDir) -> Child {
-    let (words, host) = (site.net.runner_of_board(place, "etcd"), site.net.address(place, 0).ip());
+    let (words, host) = (site.net().runner_of_board(place, "etcd"), site.net().address(place, 0).ip());
     let log = File::create(home.path().join(format!("log{place}"))).expect("a file");
     let flags = [
         format!("--name=e{place}"),
@@ -46,9 +48,10 @@ fn etcd(site: &Site, place: usize, binary: &PathBuf, url: &str, home: &TempDir) 
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().expect("etcd starts")
 }
 
+#[test]
 fn etcd_members_and_solder_boards_use_one_discovery_service() {
     let Some(binary) = env::var_os("ETCD").map(PathBuf::from) else {
-        loudly("SKIPPED: NO ETCD MEMBER HAS BEGUN BESIDE OUR BOARDS: set ETCD=/path/to/etcd, a 3.5 or 3.6");
+        skip::missing("ETCD=/path/to/etcd, version 3.5 or 3.6");
         return;
     };
     let Some(mut site) = Site::build(6) else { return };
@@ -63,7 +66,7 @@ fn etcd_members_and_solder_boards_use_one_discovery_service() {
         thread::sleep(Duration::from_millis(200));
     }
     is_one_cluster(&site, &[0, 1, 2], 3, &Book::new());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for place in 3..6 {
         let put = |site: &Site| site.ask(place, "/v3/kv/put", &json!({"key": "YQ==", "value": "YQ=="}));
         while let Err(trouble) = put(&site) {

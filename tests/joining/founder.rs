@@ -7,21 +7,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{joining::{judge::{Book, is_one_cluster}, moves::{move_to, tell_names}, refused::how_it_ended, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    the_founder_dies_after_it_has_registered,
-    the_founder_dies_after_it_has_founded_the_cluster,
-    the_founder_dies_while_it_waits_for_the_others,
-    the_founder_dies_after_it_has_admitted_all,
-    the_founder_gets_another_address,
-    the_founder_loses_its_disk,
-    another_board_replaces_an_absent_one,
-    an_invited_board_replaces_an_absent_one,
-    a_user_reduces_the_size_of_the_cluster,
-    a_copied_card_gets_a_key_of_its_own,
-    a_copied_key_is_refused
-];
+use super::{
+    judge::{Book, is_one_cluster},
+    moves::{move_to, tell_names},
+    refused::how_it_ended,
+    site::Site,
+};
+use crate::support::{cluster::name, wait::TIMEOUT};
 
 /// Kills the founder as soon as `is_there` holds. The others start meanwhile, and then the founder comes back.
 fn dies(is_there: impl Fn(&Site, &str) -> bool) {
@@ -42,20 +34,24 @@ fn dies(is_there: impl Fn(&Site, &str) -> bool) {
     assert!([1, 2].iter().all(|place| !site.boards[*place].log_text().contains("founds the cluster")));
 }
 
+#[test]
 fn the_founder_dies_after_it_has_registered() {
     dies(|site, url| site.registered(url) == 1);
 }
 
+#[test]
 fn the_founder_dies_after_it_has_founded_the_cluster() {
     dies(|site, _| site.boards[0].log_text().contains("this board founds the cluster"));
 }
 
+#[test]
 fn the_founder_dies_while_it_waits_for_the_others() {
     dies(|site, _| site.status(0).is_some_and(|status| status.leader == status.id && status.leader != 0));
 }
 
 /// The founder keeps a file until the cluster is formed. After a power cut this file may still be there. The founder must not
 /// form the cluster again, because it would wait for as many boards as there were at first.
+#[test]
 fn the_founder_dies_after_it_has_admitted_all() {
     let Some(mut site) = Site::build(3) else { return };
     site.start_service();
@@ -66,7 +62,7 @@ fn the_founder_dies_after_it_has_admitted_all() {
     let founder = site.all().into_iter().find(founds).expect("one has founded it");
     let (other, third) = ((founder + 1) % 3, (founder + 2) % 3);
     let id = site.status_in_time(third).id;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // The command fails at first, because members that have only just connected do not count as healthy, as in etcd.
     while let said = site.command(founder, &["member", "remove", &format!("{id:x}")])
         && said.status != 0
@@ -94,13 +90,14 @@ fn is_registered(site: &Site, url: &str, boards: usize) {
 }
 
 /// The founder's old address stays registered with the service, but its host name leads to the new one.
+#[test]
 fn the_founder_gets_another_address() {
     let Some(mut site) = Site::build(3) else { return };
     tell_names(&site);
     site.start_service();
     let url = site.new_token(3);
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_word(0, "this board founds the cluster");
+    site.wait_for_log(0, "this board founds the cluster");
     move_to(&mut site, 0, Ipv4Addr::new(10, 77, 0, 101));
     tell_names(&site);
     [1, 2].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
@@ -109,24 +106,25 @@ fn the_founder_gets_another_address() {
 
 /// No board can know whether others had joined the lost founder, so none founds a second cluster with this token. Each says what
 /// to do.
+#[test]
 fn the_founder_loses_its_disk() {
     let Some(mut site) = Site::build(3) else { return };
     site.start_service();
     let url = site.new_token(3);
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_word(0, "this board founds the cluster");
+    site.wait_for_log(0, "this board founds the cluster");
     site.boards[0].kill();
-    site.lose_disk(0);
+    site.wipe(0);
     site.serve(1, &["--discovery", &url]);
-    site.wait_for_word(1, "waiting for board n1, which founds this cluster");
+    site.wait_for_log(1, "waiting for board n1, which founds this cluster");
     site.boards[0].launch();
-    site.wait_for_word(0, "had this board's address and another key");
+    site.wait_for_log(0, "had this board's address and another key");
     site.serve(2, &["--discovery", &url]);
-    site.wait_for_word(2, "make a new token with `solder discovery new` for all boards");
+    site.wait_for_log(2, "make a new token with `solder discovery new` for all boards");
     for place in site.all() {
-        assert!(site.boards[place].ended().is_none(), "{}", site.last_words());
+        assert!(site.boards[place].ended().is_none(), "{}", site.log_tails());
         let founded = site.boards[place].log_text().matches("this board founds the cluster").count();
-        assert_eq!(founded, usize::from(place == 0), "{}", site.last_words());
+        assert_eq!(founded, usize::from(place == 0), "{}", site.log_tails());
     }
     let anew = site.new_token(3);
     for place in site.all() {
@@ -143,7 +141,7 @@ fn without_the_third(boards: usize) -> Option<(Site, String)> {
     site.start_service();
     let url = site.new_token(3);
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_word(0, "this board founds the cluster");
+    site.wait_for_log(0, "this board founds the cluster");
     site.boards[0].kill();
     for place in [1, 2] {
         site.serve(place, &["--discovery", &url]);
@@ -151,13 +149,14 @@ fn without_the_third(boards: usize) -> Option<(Site, String)> {
     }
     site.boards[2].kill();
     site.boards[0].launch();
-    site.wait_for_word(1, "admitted by");
-    site.wait_for_word(0, "waiting for 1 more of 3 boards");
+    site.wait_for_log(1, "admitted by");
+    site.wait_for_log(0, "waiting for 1 more of 3 boards");
     let put = site.client(0, Duration::from_millis(200), |client| client.put(b"early", b""));
     assert!(put.is_err(), "two of three boards have accepted a write");
     Some((site, url))
 }
 
+#[test]
 fn another_board_replaces_an_absent_one() {
     let Some((mut site, url)) = without_the_third(4) else { return };
     site.serve(3, &["--discovery", &url]);
@@ -167,6 +166,7 @@ fn another_board_replaces_an_absent_one() {
     is_one_cluster(&site, &site.all(), 3, &Book::new());
 }
 
+#[test]
 fn an_invited_board_replaces_an_absent_one() {
     let Some((mut site, _)) = without_the_third(4) else { return };
     // An invitation can also be revoked before the cluster is formed.
@@ -178,6 +178,7 @@ fn an_invited_board_replaces_an_absent_one() {
     is_one_cluster(&site, &[0, 1, 3], 3, &Book::new());
 }
 
+#[test]
 fn a_user_reduces_the_size_of_the_cluster() {
     let Some((site, _)) = without_the_third(3) else { return };
     // Each of these commands tells the user what the cluster waits for.
@@ -210,13 +211,14 @@ fn copy_card(site: &Site, from: usize, to: usize) {
 }
 
 /// One board was switched on before its card was copied to the others, so all have the same key.
+#[test]
 fn a_copied_card_gets_a_key_of_its_own() {
     let Some(mut site) = Site::build(3) else { return };
     site.start_service();
     let url = site.new_token(3);
     site.kill_service();
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_word(0, "the discovery service cannot be reached");
+    site.wait_for_log(0, "the discovery service cannot be reached");
     site.boards[0].kill();
     [1, 2].into_iter().for_each(|place| copy_card(&site, 0, place));
     site.start_service();
@@ -224,27 +226,28 @@ fn a_copied_card_gets_a_key_of_its_own() {
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     for place in site.all() {
         let is_another = site.boards[place].log_text().contains("was copied from another board");
-        assert_eq!(is_another, place > 0, "{}", site.last_words());
+        assert_eq!(is_another, place > 0, "{}", site.log_tails());
     }
     // If a member's card is put into another board, this board continues as the member. It logs a warning that there may be two
     // now.
     site.boards[2].kill();
-    site.lose_disk(2);
+    site.wipe(2);
     site.boards[1].kill();
     copy_card(&site, 1, 2);
     site.boards[2].launch();
-    site.wait_for_word(2, "this board has the data of a member that ran on another board");
+    site.wait_for_log(2, "this board has the data of a member that ran on another board");
     site.wait_until_serving(2);
 }
 
 /// The same for boards that nothing but their keys tells apart.
+#[test]
 fn a_copied_key_is_refused() {
     let Some(mut site) = Site::build(2) else { return };
     site.start_service();
     let url = site.new_token(2);
     site.kill_service();
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_word(0, "the discovery service cannot be reached");
+    site.wait_for_log(0, "the discovery service cannot be reached");
     site.boards[0].kill();
     std::fs::remove_file(site.boards[0].data_dir().join("tls/origin.toml")).expect("it was written");
     copy_card(&site, 0, 1);
@@ -254,7 +257,7 @@ fn a_copied_key_is_refused() {
     site.serve(1, &["--discovery", &url]);
     let line = how_it_ended(&mut site, 1);
     assert!(line.contains("this card is a copy of that one's") && line.contains(&name(0)), "{line}");
-    site.lose_disk(1);
+    site.wipe(1);
     site.boards[1].launch();
     is_one_cluster(&site, &site.all(), 1, &Book::new());
 }

@@ -5,14 +5,15 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use crate::{support::http::{Connection, Request}, joining::{judge::{Book, is_one_cluster}, refused::how_it_ended, runner::{Scene, scenes}, site::{Site, name}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    any_host_of_a_discovery_url_may_be_a_member,
-    strangers_that_register_are_not_counted,
-    a_token_that_strangers_have_filled_up,
-    a_board_with_data_ignores_the_url
-];
+use super::{
+    judge::{Book, is_one_cluster},
+    refused::how_it_ended,
+    site::Site,
+};
+use crate::support::{
+    cluster::name,
+    http::{Connection, Request},
+};
 
 /// Makes a member serve clients on all its addresses, so that other boards can reach it.
 const EVERYWHERE: &str = "--listen-client-urls=http://0.0.0.0:2379";
@@ -24,14 +25,15 @@ fn at_hosts(url: &str, hosts: &[String]) -> String {
 }
 
 /// The hosts of the URL may be the service and a member in any order, a service that is gone, or only members.
+#[test]
 fn any_host_of_a_discovery_url_may_be_a_member() {
     let Some(mut site) = Site::build(6) else { return };
     site.start_service();
     let url = site.new_token(2);
     [0, 1].into_iter().for_each(|place| site.serve(place, &["--discovery", &url, EVERYWHERE]));
     [0, 1].into_iter().for_each(|place| site.wait_until_serving(place));
-    let service = site.net.address(site.service_place(), 2379).to_string();
-    let member = site.net.address(1, 2379).to_string();
+    let service = site.net().address(site.service_place(), 2379).to_string();
+    let member = site.net().address(1, 2379).to_string();
     site.join(2, &at_hosts(&url, &[member.clone(), service.clone()]));
     // The only host of this URL is a member. It does not know the service's token, but it can admit the board.
     site.join(3, &at_hosts(&url, std::slice::from_ref(&member)));
@@ -59,11 +61,12 @@ fn register(site: &Site, url: &str, id: &str) {
         body: Some(b"value=x%3Dhttps%3A%2F%2F10.77.0.99%3A2380"),
     };
     let call = || Connection::open(here)?.call(&request);
-    let answer = site.net.at_home(site.service_place(), call).expect("it serves");
+    let answer = site.net().at_home(site.service_place(), call).expect("it serves");
     assert_eq!(answer.status, 201, "{}", answer.text());
 }
 
 /// Before all boards, two strangers register: one with an id like a board's, and one with an id like a real etcd member's.
+#[test]
 fn strangers_that_register_are_not_counted() {
     let Some(mut site) = Site::build(3) else { return };
     site.start_service();
@@ -71,13 +74,14 @@ fn strangers_that_register_are_not_counted() {
     register(&site, &url, "8e9e05c52164694d");
     register(&site, &url, &"0123456789abcdef".repeat(3));
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_word(0, "2 others have registered with this token");
+    site.wait_for_log(0, "2 others have registered with this token");
     [1, 2].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     assert_eq!(site.registered(&url), 5);
 }
 
 /// The token has no free places any more. The board's log line says what has taken them.
+#[test]
 fn a_token_that_strangers_have_filled_up() {
     let Some(mut site) = Site::build(1) else { return };
     site.start_service();
@@ -89,6 +93,7 @@ fn a_token_that_strangers_have_filled_up() {
 }
 
 /// A board that has data ignores the URL, and says why.
+#[test]
 fn a_board_with_data_ignores_the_url() {
     let Some(mut site) = Site::build(3) else { return };
     for place in [0, 1] {
@@ -99,9 +104,9 @@ fn a_board_with_data_ignores_the_url() {
     site.join(2, &urls[0]);
     site.boards[2].kill();
     site.join(2, &urls[1]);
-    site.wait_for_word(2, "has the data of another cluster");
+    site.wait_for_log(2, "has the data of another cluster");
     site.boards[2].kill();
-    site.lose_disk(2);
+    site.wipe(2);
     // The system's unit starts a board like this before there is a URL.
     site.serve(2, &[]);
     site.wait_until_serving(2);
@@ -109,12 +114,12 @@ fn a_board_with_data_ignores_the_url() {
     assert_eq!(said.status, 0, "{said:?}");
     site.boards[2].kill();
     site.join(2, &urls[0]);
-    site.wait_for_word(2, "clients have written keys there");
+    site.wait_for_log(2, "clients have written keys there");
     let said = site.command(2, &["endpoint", "status"]);
     assert!(said.errors.contains("--discovery is ignored"), "{said:?}");
     assert_eq!(site.command(2, &["get", "kept", "--print-value-only"]).output.trim(), "1");
     site.boards[2].kill();
-    site.lose_disk(2);
+    site.wipe(2);
     site.serve(2, &[]);
     site.wait_until_serving(2);
     // No client has written to this store, so the board discards it and joins.

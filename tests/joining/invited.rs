@@ -7,14 +7,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{joining::{judge::{Book, is_one_cluster, voters_of}, losses::is_voter, runner::{Scene, scenes}, site::{PATIENCE, Site, name, unsigned}, together::VOTERS_MAX}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    two_boards_join_one_after_the_other,
-    three_boards_join_at_once,
-    six_boards_join_at_once,
-    commands_find_a_board_that_does_not_serve_loopback
-];
+use super::{
+    judge::{Book, is_one_cluster, voters_of},
+    losses::is_voter,
+    site::Site,
+    together::VOTERS_MAX,
+};
+use crate::support::{
+    cluster::{name, unsigned},
+    wait::TIMEOUT,
+};
 
 /// Starts the first board alone, and writes a key that must not get lost later.
 pub(crate) fn alone(site: &mut Site, flags: &[&str], book: &mut Book) {
@@ -33,13 +35,14 @@ pub(crate) fn first_board(site: &mut Site, flags: &[&str], book: &mut Book) -> S
 
 /// Commands find the server of their board, whichever address it listens on. A board that serves clients only on its loopback
 /// address cannot be asked by others.
+#[test]
 fn commands_find_a_board_that_does_not_serve_loopback() {
     let Some(mut site) = Site::build(2) else { return };
-    let address = site.net.address(0, 2379);
+    let address = site.net().address(0, 2379);
     site.serve(0, &["--name=kitchen", &format!("--listen-client-urls=http://{address}")]);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while site.command(0, &["put", "a", "1"]).status != 0 {
-        assert!(Instant::now() < deadline, "no command finds it\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "no command finds it\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(100));
     }
     let url = site.invite(0, &[]);
@@ -58,7 +61,7 @@ fn boards_come(boards: usize, together: bool) {
     let Some(mut site) = Site::build(boards) else { return };
     let mut book = Book::new();
     let url = first_board(&mut site, &[], &mut book);
-    let host = site.net.address(0, 2380);
+    let host = site.net().address(0, 2380);
     assert!(url.starts_with(&format!("https://{host}/join/")), "{url} is not how others reach {host}");
     for place in 1..boards {
         site.serve(place, &["--discovery", &url]);
@@ -78,7 +81,7 @@ fn boards_come(boards: usize, together: bool) {
     // Any member can invite, voter or learner.
     for place in site.all() {
         let url = site.invite(place, &["--ttl=1h"]);
-        let host = site.net.address(place, 2380);
+        let host = site.net().address(place, 2380);
         assert!(url.starts_with(&format!("https://{host}")), "{url} begins elsewhere than at {host}");
     }
     let why = match boards {
@@ -96,7 +99,7 @@ fn boards_come(boards: usize, together: bool) {
 
 /// Only voters have the CA's key, and no file with a key is readable for other users.
 fn assert_keys_are_where_they_belong(site: &Site) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for place in site.all() {
         let id = site.status_in_time(place).id;
         let members = site.members(place);
@@ -122,7 +125,7 @@ fn assert_keys_are_where_they_belong(site: &Site) {
 /// Waits until the list of members contains this reason for a member's role. Autopilot gives reasons only after it has watched
 /// for a while.
 pub(crate) fn listed_with(site: &Site, place: usize, why: &str) -> String {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let said = site.command(place, &["member", "list"]);
         if said.output.contains(why) {
@@ -133,14 +136,17 @@ pub(crate) fn listed_with(site: &Site, place: usize, why: &str) -> String {
     }
 }
 
+#[test]
 fn two_boards_join_one_after_the_other() {
     boards_come(2, false);
 }
 
+#[test]
 fn three_boards_join_at_once() {
     boards_come(3, true);
 }
 
+#[test]
 fn six_boards_join_at_once() {
     boards_come(6, true);
 }

@@ -7,13 +7,12 @@ use std::{
 
 use serde_json::json;
 
-use crate::{support::client::Trouble, joining::{invited::alone, judge::{Book, is_one_cluster}, runner::{Scene, scenes}, site::{PATIENCE, Site}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    simultaneous_invitations_share_one_ca,
-    an_invitation_fails_cleanly_if_the_port_is_taken,
-    the_number_of_invitations_is_limited
-];
+use super::{
+    invited::alone,
+    judge::{Book, is_one_cluster},
+    site::Site,
+};
+use crate::support::{client::Trouble, wait::TIMEOUT};
 
 /// The line that a board logs when it begins to serve peers on the network.
 const OPENED: &str = "listening for peers at";
@@ -22,13 +21,14 @@ const OPENED: &str = "listening for peers at";
 const INSIDE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 2380);
 
 /// The board must create only one CA and open only one listener, and each caller must get a URL that works.
+#[test]
 fn simultaneous_invitations_share_one_ca() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
     alone(&mut site, &[], &mut book);
     let invite = || {
         let asked = json!({"ttl": "3600"});
-        let answer = site.client(0, PATIENCE, |client| client.call("/v3/cluster/invite", &asked));
+        let answer = site.client(0, TIMEOUT, |client| client.call("/v3/cluster/invite", &asked));
         answer.expect("an invitation")["url"].as_str().expect("a URL").to_owned()
     };
     let urls: Vec<String> = thread::scope(|scope| {
@@ -47,12 +47,13 @@ fn simultaneous_invitations_share_one_ca() {
 }
 
 /// If the port is taken, the board changes nothing and names the cause. The next attempt works once the port is free.
+#[test]
 fn an_invitation_fails_cleanly_if_the_port_is_taken() {
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
     alone(&mut site, &[], &mut book);
-    let outside = site.net.address(0, 2380);
-    let other = site.net.at_home(0, || TcpListener::bind(outside).expect("the port is free"));
+    let outside = site.net().address(0, 2380);
+    let other = site.net().at_home(0, || TcpListener::bind(outside).expect("the port is free"));
     for _ in 0..2 {
         let said = site.command(0, &["invite"]);
         assert!(said.status != 0 && said.output.is_empty(), "{said:?}");
@@ -61,7 +62,7 @@ fn an_invitation_fails_cleanly_if_the_port_is_taken() {
         // Nothing is half done: the board has no keys, there is no invitation, and it still serves peers only on loopback.
         assert!(!site.boards[0].data_dir().join("tls").exists());
         assert_eq!(site.command(0, &["invite", "--list"]).output.trim(), "");
-        assert!(site.net.at_home(0, || TcpStream::connect(INSIDE).is_ok()), "{}", site.last_words());
+        assert!(site.net().at_home(0, || TcpStream::connect(INSIDE).is_ok()), "{}", site.log_tails());
         let urls = site.members(0)[0]["peerURLs"].clone();
         assert!(urls[0].as_str().is_some_and(|url| url.starts_with("http://")), "{urls}");
     }
@@ -74,10 +75,11 @@ fn an_invitation_fails_cleanly_if_the_port_is_taken() {
 }
 
 /// Every board's store holds all invitations, so their number is limited. A program that creates them in a loop gets an error.
+#[test]
 fn the_number_of_invitations_is_limited() {
     let Some(mut site) = Site::build(1) else { return };
     alone(&mut site, &[], &mut Book::new());
-    let (made, refused) = site.client(0, PATIENCE, |client| {
+    let (made, refused) = site.client(0, TIMEOUT, |client| {
         let mut made = Vec::new();
         loop {
             match client.call("/v3/cluster/invite", &json!({"ttl": "0"})) {

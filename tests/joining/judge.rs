@@ -8,7 +8,12 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::{support::client::Trouble, joining::site::{PATIENCE, Site, name, unsigned}};
+use super::site::Site;
+use crate::support::{
+    client::Trouble,
+    cluster::{name, unsigned},
+    wait::TIMEOUT,
+};
 
 /// The keys and values that clients were told are stored.
 pub(crate) type Book = BTreeMap<String, String>;
@@ -22,9 +27,9 @@ pub(crate) fn voters_of(boards: usize, most: usize) -> usize {
 /// Waits until these boards, and no others, are the members of one cluster with this number of voters. Then each board must
 /// accept a write, hold everything that the book holds, and have the same hash as the others.
 pub(crate) fn is_one_cluster(site: &Site, who: &[usize], voters: usize, book: &Book) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while let Err(why) = looks_right(site, who, voters) {
-        assert!(Instant::now() < deadline, "{why}\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "{why}\n{}", site.log_tails());
         thread::sleep(std::time::Duration::from_millis(100));
     }
     let (first, all_write) = (who[0], who.iter().map(|place| write(site, *place)));
@@ -40,9 +45,9 @@ pub(crate) fn is_one_cluster(site: &Site, who: &[usize], voters: usize, book: &B
 
 /// Learners are ready, too: they answer every request.
 fn wait_until_ready(site: &Site, place: usize) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        let answer = site.get(place, "/readyz").map(|answer| (answer.status, answer.text()));
+        let answer = site.get(place, "/readyz").map(|answer| (answer.status, answer.text().to_owned()));
         if matches!(answer, Ok((200, _))) {
             return;
         }
@@ -77,7 +82,7 @@ fn knows_all(
     let voting = members.iter().filter(|member| member["isLearner"] != Value::Bool(true)).count();
     let urls: BTreeSet<&str> = members.iter().filter_map(|member| member["peerURLs"][0].as_str()).collect();
     let expected: BTreeSet<String> =
-        who.iter().map(|place| format!("https://{}", site.net.address(*place, 2380))).collect();
+        who.iter().map(|place| format!("https://{}", site.net().address(*place, 2380))).collect();
     let is_right = known == *ids
         && names.len() == who.len()
         && voting == voters
@@ -95,13 +100,13 @@ fn knows_all(
 /// Writes a key on this board, which shows that it accepts writes. Gives the revision.
 fn write(site: &Site, place: usize) -> i64 {
     let key = format!("judged/{}", name(place));
-    site.client(place, PATIENCE, |client| client.until(PATIENCE, |client| client.put(key.as_bytes(), b"")))
+    site.client(place, TIMEOUT, |client| client.until(TIMEOUT, |client| client.put(key.as_bytes(), b"")))
 }
 
 fn hash(site: &Site, place: usize, revision: i64) -> Value {
     let ask = json!({"revision": revision.to_string()});
-    let answer = site.client(place, PATIENCE, |client| {
-        client.until(PATIENCE, |client| {
+    let answer = site.client(place, TIMEOUT, |client| {
+        client.until(TIMEOUT, |client| {
             // After a linearizable read, the board has applied everything up to then.
             client.get(b"alive")?;
             client.call("/v3/maintenance/hashkv", &ask)
@@ -111,12 +116,12 @@ fn hash(site: &Site, place: usize, revision: i64) -> Value {
 }
 
 fn assert_holds(site: &Site, place: usize, book: &Book) {
-    let held: Result<Book, Trouble> = site.client(place, PATIENCE, |client| {
+    let held: Result<Book, Trouble> = site.client(place, TIMEOUT, |client| {
         let rows = client.prefix(b"book/")?.rows.into_iter();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("it was text");
         Ok(rows.map(|row| (text(row.key), text(row.value))).collect())
     });
     let held = held.expect("it serves");
     let lost: Vec<_> = book.iter().filter(|(key, value)| held.get(*key) != Some(value)).collect();
-    assert!(lost.is_empty(), "{} has lost {lost:?}\n{}", name(place), site.last_words());
+    assert!(lost.is_empty(), "{} has lost {lost:?}\n{}", name(place), site.log_tails());
 }

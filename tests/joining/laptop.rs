@@ -4,14 +4,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    a_laptop_uses_three_boards,
-    a_board_reaches_the_others,
-    a_stolen_voter_ends_the_ca,
-    a_phone_goes_on_at_another_board
-];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    site::Site,
+};
+use crate::support::{cluster::name, wait::TIMEOUT};
 
 const LAPTOP: usize = 3;
 
@@ -24,11 +22,12 @@ fn house_with_access() -> Option<(Site, String)> {
     }
     is_one_cluster(&site, &[0, 1, 2], 3, &book);
     let made = site.command(0, &["access", "new", "laptop"]);
-    assert_eq!(made.status, 0, "{made:?}\n{}", site.last_words());
+    assert_eq!(made.status, 0, "{made:?}\n{}", site.log_tails());
     let url = made.output.trim().to_owned();
     Some((site, url))
 }
 
+#[test]
 fn a_laptop_uses_three_boards() {
     let Some((mut site, url)) = house_with_access() else { return };
     // The fingerprint of another CA: the boards are strangers then, and get no secret.
@@ -39,7 +38,7 @@ fn a_laptop_uses_three_boards() {
     assert_ne!(nothing.status, 0, "it has no access yet: {nothing:?}");
 
     let login = site.typed(LAPTOP, &url, &["login"]);
-    assert_eq!(login.status, 0, "{login:?}\n{}", site.last_words());
+    assert_eq!(login.status, 0, "{login:?}\n{}", site.log_tails());
     assert!(!login.output.contains(url.split_once('#').expect("a secret").1), "{login:?}");
     let put = site.command(LAPTOP, &["put", "a", "1"]);
     assert_eq!((put.status, put.output.as_str()), (0, "OK\n"), "{put:?}");
@@ -48,9 +47,9 @@ fn a_laptop_uses_three_boards() {
 
     // Its board is gone, which led, perhaps.
     site.boards[0].kill();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while site.command(LAPTOP, &["put", "a", "2"]).status != 0 {
-        assert!(Instant::now() < deadline, "it does not go on\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "it does not go on\n{}", site.log_tails());
     }
     let read = site.command(LAPTOP, &["get", "a", "--print-value-only"]);
     assert_eq!(read.output, "2\n", "{read:?}");
@@ -77,6 +76,7 @@ fn a_laptop_uses_three_boards() {
 }
 
 /// The page of a board has prepared the way to the others when that board fails.
+#[test]
 fn a_phone_goes_on_at_another_board() {
     let Some((mut site, _)) = house_with_access() else { return };
     let made = site.command(0, &["access", "new", "phone"]);
@@ -94,11 +94,11 @@ fn a_phone_goes_on_at_another_board() {
         ask(site, &format!("{board}/page/login"), Some(&body))
     };
     let first = "https://10.77.0.1:2379";
-    assert_eq!(log_in(&site, first, code), r#"{"access":"phone"}"#, "{}", site.last_words());
+    assert_eq!(log_in(&site, first, code), r#"{"access":"phone"}"#, "{}", site.log_tails());
     let told = ask(&site, &format!("{first}/page/onward"), None);
     let told: Value = serde_json::from_str(&told).unwrap_or_else(|_| panic!("{told}"));
     let pages = told["pages"].as_array().expect("a list");
-    assert_eq!(pages.len(), 2, "{told}\n{}", site.last_words());
+    assert_eq!(pages.len(), 2, "{told}\n{}", site.log_tails());
     site.boards[0].kill();
     let (board, code) = pages[0]["url"].as_str().and_then(|url| url.split_once("/#")).expect("a code");
     let (other, _) = pages[1]["url"].as_str().and_then(|url| url.split_once("/#")).expect("a code");
@@ -118,20 +118,21 @@ fn until_watched(site: &Site, boards: &[usize]) {
         let metrics = String::from_utf8_lossy(&metrics).into_owned();
         metrics.lines().any(|line| line == "etcd_debugging_mvcc_watcher_total 1")
     };
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !boards.iter().any(|place| is_watched(*place)) {
-        assert!(Instant::now() < deadline, "the watch does not begin\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "the watch does not begin\n{}", site.log_tails());
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 /// Commands on a board show the credential of that board to the others.
+#[test]
 fn a_board_reaches_the_others() {
     let Some((mut site, _)) = house_with_access() else { return };
     let asked = |site: &Site| site.command(1, &["endpoint", "status", "--cluster"]);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while asked(&site).output.lines().count() < 3 {
-        assert!(Instant::now() < deadline, "{:?}\n{}", asked(&site), site.last_words());
+        assert!(Instant::now() < deadline, "{:?}\n{}", asked(&site), site.log_tails());
         std::thread::sleep(Duration::from_millis(200));
     }
     assert!(
@@ -146,7 +147,7 @@ fn a_board_reaches_the_others() {
     site.serve(2, &[]);
     site.wait_until_serving(2);
     let again = site.command(2, &["endpoint", "health", "--cluster"]);
-    assert_eq!((again.status, again.output.lines().count()), (0, 3), "{again:?}\n{}", site.last_words());
+    assert_eq!((again.status, again.output.lines().count()), (0, 3), "{again:?}\n{}", site.log_tails());
     a_removed_board_watches_no_longer(&site, 2);
     a_stolen_board_cannot_join_again(&site, 1);
 }
@@ -187,13 +188,14 @@ fn a_stolen_board_cannot_join_again(site: &Site, left: usize) {
 }
 
 /// Its card has the CA key, so the boards that are left serve https with another CA.
+#[test]
 fn a_stolen_voter_ends_the_ca() {
     let Some((mut site, url)) = house_with_access() else { return };
     let pin = |url: &str| url.trim().rsplit('.').next().expect("a fingerprint").to_owned();
     let old = pin(&url);
     let login = site.typed(LAPTOP, &url, &["login"]);
     assert_eq!(login.status, 0, "{login:?}");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let served = |site: &Site, place: usize| {
         let own = site.ask(place, "/v3/cluster/access/own", &json!({})).ok()?;
         own["url"].as_str().filter(|url| !url.is_empty()).map(pin)
@@ -203,7 +205,7 @@ fn a_stolen_voter_ends_the_ca() {
     // All have taken it over, and can sign with it: any of them may be lost.
     let keys = |place: usize| site.boards[place].data_dir().join("tls/https-ca.key").exists();
     while [0, 1].iter().any(|place| served(&site, *place).is_none_or(|pin| pin == old) || !keys(*place)) {
-        assert!(Instant::now() < deadline, "there is no new CA\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "there is no new CA\n{}", site.log_tails());
         std::thread::sleep(Duration::from_millis(100));
     }
     // This login knows the boards by their keys.
@@ -220,18 +222,18 @@ fn a_stolen_voter_ends_the_ca() {
             assert!(
                 Instant::now() < deadline,
                 "board {place} has no certificate of the new CA\n{}",
-                site.last_words()
+                site.log_tails()
             );
             std::thread::sleep(Duration::from_millis(200));
         }
     }
     // A new board takes it over as well.
     site.boards[2].kill();
-    site.lose_disk(2);
+    site.wipe(2);
     let invitation = site.invite(0, &[]);
     site.join(2, &invitation);
     while served(&site, 2).is_none_or(|pin| pin == old) {
-        assert!(Instant::now() < deadline, "the new board has the old CA\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "the new board has the old CA\n{}", site.log_tails());
         std::thread::sleep(Duration::from_millis(100));
     }
 }

@@ -7,21 +7,19 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster}, refused::how_it_ended, runner::{Scene, scenes}, seeds, site::{PATIENCE, Site, name, unsigned}, writer::{FOR_ALL, meanwhile}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    a_voter_killed_for_good_is_replaced,
-    a_board_that_lost_its_disk_comes_back_by_itself,
-    a_leader_that_lost_its_disk_is_replaced_soon,
-    an_absent_board_is_not_taken_for_its_twin,
-    a_board_comes_back_after_the_others_have_changed,
-    the_founder_that_lost_its_disk_comes_back_by_the_same_url,
-    the_first_board_that_lost_its_disk_comes_back_by_its_own_url,
-    a_removed_board_can_join_again_without_its_data,
-    a_new_member_moves_before_others_have_reached_it,
-    a_member_that_no_other_contacts_says_so,
-    a_new_member_is_removed_before_others_have_reached_it
-];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    refused::how_it_ended,
+    seeds,
+    site::Site,
+    writer::{FOR_ALL, meanwhile},
+};
+use crate::support::{
+    cluster::{name, unsigned},
+    skip::print_uncaptured,
+    wait::TIMEOUT,
+};
 
 pub(crate) const REPLACE_AFTER: &str = "--replace-after=5s";
 
@@ -50,9 +48,9 @@ fn votes(site: &Site, at: usize, id: u64) -> bool {
 }
 
 fn wait(site: &Site, what: &str, is_so: impl Fn(&Site) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_so(site) {
-        assert!(Instant::now() < deadline, "never: {what}\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "never: {what}\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(50));
     }
 }
@@ -72,11 +70,12 @@ fn is_replaced(site: &mut Site, lost: usize) {
     assert!(took >= Duration::from_secs(5), "replaced after {took:?} already: that may have been a restart");
     site.boards[lost].launch();
     site.wait_until_serving(lost);
-    site.wait_for_word(lost, "this board is a learner now");
+    site.wait_for_log(lost, "this board is a learner now");
     assert_eq!(id_of(site, lost), id, "a board with its old data must keep its id");
-    loudly(&format!("{} was replaced after {took:?}", name(lost)));
+    print_uncaptured(&format!("{} was replaced after {took:?}", name(lost)));
 }
 
+#[test]
 fn a_voter_killed_for_good_is_replaced() {
     for seed in seeds("a_voter_killed_for_good_is_replaced", 1) {
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -85,21 +84,22 @@ fn a_voter_killed_for_good_is_replaced() {
         let all = site.all();
         let (written, pause) = meanwhile(&mut site, &all, |site| {
             // The lost board is the leader or a voter that follows.
-            let leader = site.leader(&site.all());
+            let leader = site.leader_among(&site.all());
             let voters =
                 site.all_but(leader).into_iter().filter(|place| votes(site, leader, id_of(site, *place)));
             let voter = rng.choice(voters.collect::<Vec<_>>()).expect("three vote");
             let lost = if rng.bool() { leader } else { voter };
             is_replaced(site, lost);
         });
-        loudly(&format!("{} writes, none for {pause:?}", written.len()));
-        assert!(pause.is_within(PAUSE_MAX), "no write was accepted for {pause:?}\n{}", site.last_words());
+        print_uncaptured(&format!("{} writes, none for {pause:?}", written.len()));
+        assert!(pause.is_within(PAUSE_MAX), "no write was accepted for {pause:?}\n{}", site.log_tails());
         book.extend(written);
         is_one_cluster(&site, &site.all(), 3, &book);
     }
 }
 
 /// After a board has got a new card, the same URL makes it a member again, and its old member is removed.
+#[test]
 fn a_board_that_lost_its_disk_comes_back_by_itself() {
     let mut book = Book::new();
     let Some(mut site) = with_spares(4, &mut book) else { return };
@@ -108,7 +108,7 @@ fn a_board_that_lost_its_disk_comes_back_by_itself() {
         for place in [2, 3] {
             let id = id_of(site, place);
             site.boards[place].kill();
-            site.lose_disk(place);
+            site.wipe(place);
             site.boards[place].launch();
             site.wait_until_serving(place);
             let new = id_of(site, place);
@@ -132,6 +132,7 @@ fn a_board_that_lost_its_disk_comes_back_by_itself() {
 
 /// The next leader was not the leader while the old member ran, but it remembers that board as a follower, too. So the lost
 /// member is removed soon, not after ten minutes.
+#[test]
 fn a_leader_that_lost_its_disk_is_replaced_soon() {
     let Some(mut site) = Site::build(3) else { return };
     let mut book = Book::new();
@@ -142,17 +143,17 @@ fn a_leader_that_lost_its_disk_is_replaced_soon() {
     site.boards[0].kill();
     site.serve(0, &["--discovery", &url, FOR_ALL]);
     is_one_cluster(&site, &site.all(), 3, &book);
-    let leader = site.leader(&site.all());
+    let leader = site.leader_among(&site.all());
     let (id, other) = (id_of(&site, leader), site.all_but(leader)[0]);
     site.boards[leader].kill();
-    site.lose_disk(leader);
+    site.wipe(leader);
     site.boards[leader].launch();
     let began = Instant::now();
     wait(&site, "the old leader is removed", |site| {
         let members = site.members(other);
         !members.is_empty() && !members.iter().any(|member| unsigned(&member["ID"]) == id)
     });
-    loudly(&format!("the old leader was removed after {:?}", began.elapsed()));
+    print_uncaptured(&format!("the old leader was removed after {:?}", began.elapsed()));
     site.wait_until_serving(leader);
     assert_ne!(id_of(&site, leader), id);
     is_one_cluster(&site, &site.all(), 3, &book);
@@ -160,10 +161,11 @@ fn a_leader_that_lost_its_disk_is_replaced_soon() {
 
 /// Some makers sell boards with equal serial numbers. An absent board must not be taken for its twin, whichever board is the
 /// leader and whatever it remembers.
+#[test]
 fn an_absent_board_is_not_taken_for_its_twin() {
     let Some(mut site) = Site::build(4) else { return };
     let twins = [2, 3];
-    twins.iter().for_each(|place| site.net.add_card(*place, "00:11:22:33:44:55"));
+    twins.iter().for_each(|place| site.net().add_card(*place, "00:11:22:33:44:55"));
     let mut book = Book::new();
     let url = first_board(&mut site, &["--voters=3", REPLACE_AFTER, FOR_ALL], &mut book);
     (1..4).for_each(|place| site.serve(place, &["--discovery", &url, FOR_ALL]));
@@ -171,7 +173,7 @@ fn an_absent_board_is_not_taken_for_its_twin() {
     wait(&site, "a board logs that the twins are different boards", |site| {
         site.boards.iter().any(|board| board.log_text().contains("are different boards with the same"))
     });
-    let leader = site.leader(&site.all());
+    let leader = site.leader_among(&site.all());
     let away = *twins.iter().find(|place| **place != leader).expect("one leads");
     let (id, at) = (id_of(&site, away), site.all_but(away)[0]);
     site.boards[away].kill();
@@ -186,7 +188,7 @@ fn an_absent_board_is_not_taken_for_its_twin() {
     while began.elapsed() < Duration::from_secs(20) {
         let members = site.members(at);
         let is_in = members.is_empty() || members.iter().any(|member| unsigned(&member["ID"]) == id);
-        assert!(is_in, "the absent board was taken for its twin\n{}", site.last_words());
+        assert!(is_in, "the absent board was taken for its twin\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(200));
     }
     site.boards[away].launch();
@@ -196,10 +198,11 @@ fn an_absent_board_is_not_taken_for_its_twin() {
 }
 
 /// While a board is off, another takes its place, a third comes back as a new member, and the leader restarts.
+#[test]
 fn a_board_comes_back_after_the_others_have_changed() {
     let mut book = Book::new();
     let Some(mut site) = with_spares(4, &mut book) else { return };
-    let leader = site.leader(&site.all());
+    let leader = site.leader_among(&site.all());
     let others = site.all_but(leader);
     let off = *others.iter().find(|place| votes(&site, leader, id_of(&site, **place))).expect("three vote");
     let id = id_of(&site, off);
@@ -209,7 +212,7 @@ fn a_board_comes_back_after_the_others_have_changed() {
     });
     let lost = *others.iter().find(|place| **place != off).expect("four boards");
     site.boards[lost].kill();
-    site.lose_disk(lost);
+    site.wipe(lost);
     site.boards[lost].launch();
     site.wait_until_serving(lost);
     site.boards[leader].kill();
@@ -220,18 +223,19 @@ fn a_board_comes_back_after_the_others_have_changed() {
 }
 
 /// The founder has created the cluster, its keys and its first token. The others have all of that, too.
+#[test]
 fn the_founder_that_lost_its_disk_comes_back_by_the_same_url() {
     let Some(mut site) = Site::build(3) else { return };
     site.start_service();
     let url = site.new_token(3);
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_word(0, "this board founds the cluster, which waits for 3 boards");
+    site.wait_for_log(0, "this board founds the cluster, which waits for 3 boards");
     [1, 2].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     // The others receive the CA's key about when they become voters.
-    [1, 2].into_iter().for_each(|place| site.wait_for_word(place, "it can admit boards from now on"));
+    [1, 2].into_iter().for_each(|place| site.wait_for_log(place, "it can admit boards from now on"));
     site.boards[0].kill();
-    site.lose_disk(0);
+    site.wipe(0);
     site.boards[0].launch();
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     assert_eq!(
@@ -242,20 +246,22 @@ fn the_founder_that_lost_its_disk_comes_back_by_the_same_url() {
 }
 
 /// The URL names only this board itself. It learns the addresses of the others when they try to connect to it.
+#[test]
 fn the_first_board_that_lost_its_disk_comes_back_by_its_own_url() {
     let Some(mut site) = Site::build(3) else { return };
     let mut book = Book::new();
     let url = first_board(&mut site, &[], &mut book);
     [1, 2].into_iter().for_each(|place| site.join(place, &url));
     is_one_cluster(&site, &site.all(), 3, &book);
-    [1, 2].into_iter().for_each(|place| site.wait_for_word(place, "it can admit boards from now on"));
+    [1, 2].into_iter().for_each(|place| site.wait_for_log(place, "it can admit boards from now on"));
     site.boards[0].kill();
-    site.lose_disk(0);
+    site.wipe(0);
     site.serve(0, &["--discovery", &url]);
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
 /// A removed board ends at each start and says so. Without its data, it can join as a new member.
+#[test]
 fn a_removed_board_can_join_again_without_its_data() {
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
@@ -269,7 +275,7 @@ fn a_removed_board_can_join_again_without_its_data() {
     site.boards[1].launch();
     let line = how_it_ended(&mut site, 1);
     assert!(line.contains("removed"), "{line}");
-    site.lose_disk(1);
+    site.wipe(1);
     site.join(1, &url);
     assert_ne!(id_of(&site, 1), id);
     is_one_cluster(&site, &site.all(), 1, &book);
@@ -281,7 +287,7 @@ const NOWHERE: &str = "--initial-advertise-peer-urls=https://10.77.0.200:2380";
 /// Gives its id.
 fn let_in_and_off(site: &mut Site, url: &str) -> u64 {
     site.serve(1, &["--discovery", url, NOWHERE]);
-    site.wait_for_word(1, "serving clients at");
+    site.wait_for_log(1, "serving clients at");
     site.boards[1].kill();
     let own = id_of(site, 0);
     let mut others = site.members(0).into_iter().map(|member| unsigned(&member["ID"]));
@@ -289,6 +295,7 @@ fn let_in_and_off(site: &mut Site, url: &str) -> u64 {
 }
 
 /// The board knows no members, and no member can find it, because it has moved.
+#[test]
 fn a_new_member_moves_before_others_have_reached_it() {
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
@@ -299,6 +306,7 @@ fn a_new_member_moves_before_others_have_reached_it() {
 }
 
 /// No member tries to connect to the board any more.
+#[test]
 fn a_new_member_is_removed_before_others_have_reached_it() {
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
@@ -309,19 +317,20 @@ fn a_new_member_is_removed_before_others_have_reached_it() {
     site.serve(1, &["--discovery", &url]);
     let line = how_it_ended(&mut site, 1);
     assert!(line.contains("was removed") && line.contains("solder invite"), "{line}");
-    site.lose_disk(1);
+    site.wipe(1);
     site.join(1, &url);
     is_one_cluster(&site, &site.all(), 1, &book);
 }
 
 /// The board logs this only after a time that is longer than any election.
+#[test]
 fn a_member_that_no_other_contacts_says_so() {
     let Some(mut site) = Site::build(2) else { return };
     let url = first_board(&mut site, &[], &mut Book::new());
     let_in_and_off(&mut site, &url);
     site.boards[0].kill();
     site.serve(1, &["--discovery", &url]);
-    site.wait_for_word(1, "this board was admitted to the cluster, but no member has connected to it");
+    site.wait_for_log(1, "this board was admitted to the cluster, but no member has connected to it");
     site.boards[0].launch();
     site.wait_until_serving(1);
 }

@@ -17,7 +17,7 @@
 //!   hosts     the hosts of a discovery URL; strangers that use its token; boards that have data of another cluster
 //!   uses      how the uses of a token are counted; newcomers that ask again, or send invalid requests
 //!   admission boards that ask at the same moment; which members can admit boards after others are lost
-//!   doors     the inviting board: several invitations at once, its port taken
+//!   inviting  the inviting board: several invitations at once, its port taken
 //!   renewal   boards renew their keys
 //!   restored  a lost cluster, restored from a snapshot, with its CA's key and without
 //!   laptop    a machine that is no board, by https
@@ -33,12 +33,15 @@
 //!   judge     one cluster, all members in it, an odd number of voters, all data, equal hashes, all serve
 //! ```
 //!
-//! The tests need root and `ip`. Without them, they say so and test nothing. `SEED=..` repeats the same steps (their timing, and
+//! `discovery` tests the discovery service on loopback, and `simulation` tests its protocol without processes.
+//!
+//! The other tests need root and `ip`, and are skipped otherwise. `SEED=..` repeats the same steps (their timing, and
 //! so the result, may differ), and `ROUNDS=..` is for long runs.
 
 mod admission;
 mod again;
 mod crowd;
+mod discovery;
 mod distrust;
 mod etcds;
 mod founder;
@@ -56,9 +59,9 @@ mod renamed;
 mod renewal;
 mod replaced;
 mod restored;
-mod runner;
 mod scale;
 mod services;
+mod simulation;
 mod site;
 mod sources;
 mod together;
@@ -67,41 +70,9 @@ mod voters;
 mod waiting;
 mod writer;
 
-use std::{env, ops::Range, process::ExitCode};
+use std::{env, ops::Range};
 
-use crate::support::net::loudly;
-
-/// The scenes that take longest come first.
-fn main() -> ExitCode {
-    let usual = [
-        together::SCENES,
-        moves::SCENES,
-        losses::SCENES,
-        renewal::SCENES,
-        replaced::SCENES,
-        renamed::SCENES,
-        restored::SCENES,
-        crowd::SCENES,
-        voters::SCENES,
-        sources::SCENES,
-        refused::SCENES,
-        invited::SCENES,
-        laptop::SCENES,
-        nearby::SCENES,
-        services::SCENES,
-        networks::SCENES,
-        waiting::SCENES,
-        founder::SCENES,
-        hosts::SCENES,
-        again::SCENES,
-        admission::SCENES,
-        inviting::SCENES,
-        uses::SCENES,
-        distrust::SCENES,
-        etcds::SCENES,
-    ];
-    runner::run(&usual, &[crowd::BY_HAND, scale::BY_HAND].concat())
-}
+use crate::support::skip::print_uncaptured;
 
 /// The seeds of a randomized test. Before each one is used, the command that repeats it is printed.
 fn seeds(test: &str, rounds: u64) -> impl Iterator<Item = u64> {
@@ -111,6 +82,8 @@ fn seeds(test: &str, rounds: u64) -> impl Iterator<Item = u64> {
     let seeds: Range<u64> = seed..seed + rounds;
     let test = test.to_owned();
     seeds.inspect(move |seed| {
-        loudly(&format!("{test}: again with SEED={seed} ROUNDS=1 cargo test --test joining {test}"))
+        print_uncaptured(&format!(
+            "{test}: again with SEED={seed} ROUNDS=1 cargo test --test integration {test}"
+        ))
     })
 }

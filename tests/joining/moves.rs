@@ -7,16 +7,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster}, losses::id_of, runner::{Scene, scenes}, seeds, site::{Site, name, unsigned}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    members_move_one_after_the_other,
-    all_members_move_at_once,
-    all_members_move_while_they_are_off,
-    all_members_move_and_their_name_server_is_gone,
-    random_members_move,
-    a_peer_url_set_by_an_operator_stays_until_the_member_moves,
-];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    losses::id_of,
+    seeds,
+    site::Site,
+};
+use crate::support::{
+    cluster::{name, unsigned},
+    skip::print_uncaptured,
+    wait::TIMEOUT,
+};
 
 /// A cluster of boards that can resolve each other's host names, with a URL that contains these names.
 fn by_names(boards: usize, book: &mut Book) -> Option<Site> {
@@ -35,14 +37,14 @@ fn by_names(boards: usize, book: &mut Book) -> Option<Site> {
 pub(crate) fn tell_names(site: &Site) {
     let mut hosts = String::new();
     for place in site.all() {
-        writeln!(hosts, "{} {}", site.net.address(place, 0).ip(), name(place)).expect("a String takes it");
+        writeln!(hosts, "{} {}", site.net().address(place, 0).ip(), name(place)).expect("a String takes it");
     }
-    site.all().into_iter().for_each(|place| site.net.name_hosts(place, &hosts));
+    site.all().into_iter().for_each(|place| site.net().name_hosts(place, &hosts));
 }
 
 pub(crate) fn move_to(site: &mut Site, place: usize, address: Ipv4Addr) {
-    site.net.renumber(place, address);
-    site.net.route_by_default(place);
+    site.net_mut().renumber(place, address);
+    site.net().route_by_default(place);
 }
 
 /// Waits until the cluster accepts writes again, and every member knows the addresses of all.
@@ -54,19 +56,20 @@ pub(crate) fn settle(site: &Site, book: &Book, what: &str) {
         if site.client(place, Duration::from_millis(500), |client| client.put(b"moved", b"")).is_ok() {
             break;
         }
-        assert!(began.elapsed() < crate::joining::site::PATIENCE, "not writable\n{}", site.last_words());
+        assert!(began.elapsed() < TIMEOUT, "not writable\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(50));
     }
     let written = began.elapsed();
     is_one_cluster(site, &site.all(), 3, book);
-    loudly(&format!("{what}: written after {written:?}, all is known after {:?}", began.elapsed()));
+    print_uncaptured(&format!("{what}: written after {written:?}, all is known after {:?}", began.elapsed()));
 }
 
 /// A learner that has moved must connect to the others itself, because no member can find it at its new address.
+#[test]
 fn members_move_one_after_the_other() {
     let mut book = Book::new();
     let Some(mut site) = by_names(4, &mut book) else { return };
-    let leader = site.leader(&site.all());
+    let leader = site.leader_among(&site.all());
     let is_learner = |place: &usize| {
         let status = site.status_in_time(*place);
         let members = site.members(leader);
@@ -93,6 +96,7 @@ fn members_move_one_after_the_other() {
 }
 
 /// All boards get new addresses, as from a new router. They find each other by name.
+#[test]
 fn all_members_move_at_once() {
     let mut book = Book::new();
     let Some(mut site) = by_names(3, &mut book) else { return };
@@ -105,6 +109,7 @@ fn all_members_move_at_once() {
 }
 
 /// The same while the boards are switched off.
+#[test]
 fn all_members_move_while_they_are_off() {
     let mut book = Book::new();
     let Some(mut site) = by_names(3, &mut book) else { return };
@@ -119,6 +124,7 @@ fn all_members_move_while_they_are_off() {
 }
 
 /// The router was replaced, and `resolv.conf` names the old one. A look-up takes ten seconds.
+#[test]
 fn all_members_move_and_their_name_server_is_gone() {
     let mut book = Book::new();
     let Some(mut site) = by_names(3, &mut book) else { return };
@@ -128,12 +134,13 @@ fn all_members_move_and_their_name_server_is_gone() {
         move_to(&mut site, place, Ipv4Addr::new(10, 80, 0, last));
     }
     tell_names(&site);
-    site.all().into_iter().for_each(|place| site.net.lose_name_server(place));
+    site.all().into_iter().for_each(|place| site.net().lose_name_server(place));
     site.boards.iter_mut().for_each(|board| board.launch());
     settle(&site, &book, "all move, and their name server is gone");
 }
 
 /// Some or all of the boards move several times, while they run or while they are off.
+#[test]
 fn random_members_move() {
     for seed in seeds("random_members_move", 1) {
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -164,6 +171,7 @@ fn random_members_move() {
 }
 
 /// A URL that an operator has set for a member stays until the member moves.
+#[test]
 fn a_peer_url_set_by_an_operator_stays_until_the_member_moves() {
     let mut book = Book::new();
     let Some(mut site) = by_names(3, &mut book) else { return };
@@ -176,9 +184,9 @@ fn a_peer_url_set_by_an_operator_stays_until_the_member_moves() {
         own.map_or_else(Vec::new, |own| vec![own["peerURLs"][0].as_str().unwrap_or_default().to_owned()])
     };
     let until = |site: &Site, what: &str| {
-        let deadline = Instant::now() + crate::joining::site::PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while known(site) != [what] {
-            assert!(Instant::now() < deadline, "{:?} is not {what}\n{}", known(site), site.last_words());
+            assert!(Instant::now() < deadline, "{:?} is not {what}\n{}", known(site), site.log_tails());
             thread::sleep(Duration::from_millis(50));
         }
     };
@@ -187,7 +195,7 @@ fn a_peer_url_set_by_an_operator_stays_until_the_member_moves() {
     let stays = Instant::now() + Duration::from_secs(8);
     while Instant::now() < stays {
         let known = known(&site);
-        assert!(known.is_empty() || known == [url.as_str()], "{known:?}\n{}", site.last_words());
+        assert!(known.is_empty() || known == [url.as_str()], "{known:?}\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(100));
     }
     move_to(&mut site, 1, Ipv4Addr::new(10, 77, 0, 101));

@@ -13,33 +13,28 @@ use domain::{
     base::{Message, MessageBuilder, Name, ParsedRecord, Rtype},
     rdata::{A, Aaaa, Ptr, Srv},
 };
-
 use rustix::net::sockopt::set_ip_multicast_if;
 
-use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster}, moves::settle, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    moves::settle,
+    site::Site,
+};
+use crate::support::{cluster::name, skip, wait::TIMEOUT};
 
-pub(crate) const SCENES: &[Scene] = scenes![
-    boards_find_each_other_by_multicast,
-    a_neighbour_of_another_cluster_is_not_joined,
-    members_without_names_find_each_other_after_a_move,
-    a_board_that_starts_alone_names_the_cluster_nearby,
-    boards_find_each_other_by_ipv6_alone,
-    a_member_answers_mdns_queries_without_avahi,
-    avahi_answers_for_its_board,
-    avahi_publishes_the_names_of_services,
-];
-
+#[test]
 fn boards_find_each_other_by_multicast() {
     let Some(mut site) = Site::build(4) else { return };
     // Two boards have a default route, as behind a router. The other two have none, as on a switch.
-    [0, 1].into_iter().for_each(|place| site.net.route_by_default(place));
+    [0, 1].into_iter().for_each(|place| site.net().route_by_default(place));
     let mut book = Book::new();
     let url = first_board(&mut site, &[], &mut book);
     let (_, rest) = url.split_once("/join/").expect("an invitation");
     let url = format!("mdns:///join/{rest}");
     // The first board does not answer by mDNS until it is started with the URL, too. Until then, the others wait.
     site.serve(2, &["--discovery", &url]);
-    site.wait_for_word(2, "no member in this network answers by mDNS");
+    site.wait_for_log(2, "no member in this network answers by mDNS");
     site.boards[0].kill();
     site.serve(0, &["--discovery", &url]);
     [1, 3].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
@@ -47,6 +42,7 @@ fn boards_find_each_other_by_multicast() {
 }
 
 /// A neighbour may answer by mDNS without being a member of the right cluster. The secret decides that.
+#[test]
 fn a_neighbour_of_another_cluster_is_not_joined() {
     let Some(mut site) = Site::build(3) else { return };
     let mut book = Book::new();
@@ -60,7 +56,7 @@ fn a_neighbour_of_another_cluster_is_not_joined() {
     let (_, rest) = url.split_once("/join/").expect("an invitation");
     site.serve(2, &["--discovery", &format!("mdns:///join/{rest}")]);
     // Any device can answer by mDNS, so an answer from the wrong cluster is no reason to give up.
-    site.wait_for_word(2, "is not of the cluster that the URL is for");
+    site.wait_for_log(2, "is not of the cluster that the URL is for");
     site.boards[0].kill();
     site.serve(0, &["--discovery", "mdns"]);
     site.wait_until_serving(2);
@@ -74,6 +70,7 @@ fn near_url(site: &Site, place: usize) -> String {
 }
 
 /// All boards get new addresses, as from a new router, and no name can be resolved. Only mDNS can help them to find each other.
+#[test]
 fn members_without_names_find_each_other_after_a_move() {
     let Some(mut site) = Site::build(3) else { return };
     let mut book = Book::new();
@@ -84,16 +81,16 @@ fn members_without_names_find_each_other_after_a_move() {
     is_one_cluster(&site, &site.all(), 3, &book);
     for place in site.all() {
         let last = u8::try_from(70 - place).expect("few boards");
-        site.net.renumber(place, Ipv4Addr::new(10, 78, 0, last));
+        site.net_mut().renumber(place, Ipv4Addr::new(10, 78, 0, last));
     }
     // One board has a default route that leads nowhere, as some routers give it.
-    site.net.route_by_default(1);
+    site.net().route_by_default(1);
     settle(&site, &book, "all move, and have no names");
     // The same while the boards are off.
     site.boards.iter_mut().for_each(|board| board.kill());
     for place in site.all() {
         let last = u8::try_from(80 - place).expect("few boards");
-        site.net.renumber(place, Ipv4Addr::new(10, 79, 0, last));
+        site.net_mut().renumber(place, Ipv4Addr::new(10, 79, 0, last));
     }
     site.boards.iter_mut().for_each(|board| board.launch());
     settle(&site, &book, "all move while they are off, and have no names");
@@ -101,6 +98,7 @@ fn members_without_names_find_each_other_after_a_move() {
 
 /// A board that is started without a URL founds a cluster of its own. Its log names the cluster nearby that its owner may have
 /// meant.
+#[test]
 fn a_board_that_starts_alone_names_the_cluster_nearby() {
     const WORDS: &str =
         "this board begins alone; members of a cluster are in this network, at 10.77.0.1:2380";
@@ -111,19 +109,20 @@ fn a_board_that_starts_alone_names_the_cluster_nearby() {
     ask(&site, 0, &[SERVICE], &format!("_solder._tcp.local PTR {}._solder._tcp.local", name(0)));
     site.serve(1, &["--discovery", "mdns"]);
     site.wait_until_serving(1);
-    site.wait_for_word(1, WORDS);
-    assert!(!site.boards[0].log_text().contains("begins alone"), "{}", site.last_words());
+    site.wait_for_log(1, WORDS);
+    assert!(!site.boards[0].log_text().contains("begins alone"), "{}", site.log_tails());
     // The line is logged only at the first start, when the user can still change the choice without losing data.
     site.boards[1].kill();
     site.boards[1].launch();
     site.wait_until_serving(1);
-    assert_eq!(site.boards[1].log_text().matches(WORDS).count(), 1, "{}", site.last_words());
+    assert_eq!(site.boards[1].log_text().matches(WORDS).count(), 1, "{}", site.log_tails());
 }
 
+#[test]
 fn boards_find_each_other_by_ipv6_alone() {
     let Some(mut site) = Site::build(2) else { return };
-    if !site.all().into_iter().all(|place| site.net.renumber_to_v6(place)) {
-        return loudly("SKIPPED: IPv6 WAS NOT TESTED: the kernel has none");
+    if !site.all().into_iter().all(|place| site.net_mut().renumber_to_v6(place)) {
+        return skip::unsupported("the kernel has no IPv6");
     }
     let mut book = Book::new();
     let _ = first_board(&mut site, &["--discovery", "mdns"], &mut book);
@@ -142,7 +141,7 @@ pub(crate) struct Answer {
 
 /// Sends an mDNS query from the last board, as a resolver does that does not know mDNS, until `place` answers with this record.
 pub(crate) fn ask(site: &Site, place: usize, questions: &[(&str, Rtype)], wanted: &str) -> Answer {
-    let address = |place| site.net.address(place, 0).ip();
+    let address = |place| site.net().address(place, 0).ip();
     ask_from(site, address(site.boards.len() - 1), address(place), questions, wanted)
 }
 
@@ -160,8 +159,8 @@ pub(crate) fn ask_from(
         packet.push((Name::vec_from_str(name).expect("a name"), *kind)).expect("room");
     }
     let packet = packet.finish();
-    let deadline = Instant::now() + PATIENCE;
-    site.net.at_home(site.boards.len() - 1, || {
+    let deadline = Instant::now() + TIMEOUT;
+    site.net().at_home(site.boards.len() - 1, || {
         let socket = UdpSocket::bind((from, 0)).expect("it is its address");
         socket.set_read_timeout(Some(Duration::from_millis(200))).expect("it has a length");
         let group = match from {
@@ -184,7 +183,7 @@ pub(crate) fn ask_from(
                 last = Some((sender, answer));
             }
         }
-        panic!("no answer has {wanted:?}, the last was {last:?}\n{}", site.last_words())
+        panic!("no answer has {wanted:?}, the last was {last:?}\n{}", site.log_tails())
     })
 }
 
@@ -218,6 +217,7 @@ const LISTED: &str = "_services._dns-sd._udp.local PTR _solder._tcp.local";
 
 /// Without avahi, the member answers for its service, so that any tool can find it. It must not answer for host names, even if
 /// the member has the name of a host.
+#[test]
 fn a_member_answers_mdns_queries_without_avahi() {
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
@@ -242,7 +242,7 @@ impl Avahi {
     /// If avahi is not installed, it says so and gives `None`.
     pub(crate) fn start(site: &mut Site, place: usize) -> Option<Avahi> {
         if !["/usr/sbin/avahi-daemon", "/usr/bin/dbus-daemon"].iter().all(|file| Path::new(file).exists()) {
-            loudly("SKIPPED: AVAHI WAS NOT TESTED: avahi-daemon and dbus-daemon are not installed");
+            skip::missing("the programs avahi-daemon and dbus-daemon");
             return None;
         }
         let (socket, config) = (site.scratch.path().join("bus"), site.scratch.path().join("bus.conf"));
@@ -256,7 +256,7 @@ impl Avahi {
         site.boards[place].set_environment("DBUS_SYSTEM_BUS_ADDRESS", &address);
         let config = format!("--config-file={}", config.display());
         let bus = on_board(site, place, &address, &["dbus-daemon", "--nofork", "--nopidfile", &config]);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !socket.exists() {
             assert!(Instant::now() < deadline, "no bus at {address}");
             thread::sleep(Duration::from_millis(10));
@@ -290,7 +290,7 @@ fn avahi_daemon(site: &Site, place: usize, bus: &str) -> Child {
 }
 
 fn on_board(site: &Site, place: usize, bus: &str, command: &[&str]) -> Child {
-    let words = site.net.runner_of_board(place, &name(place));
+    let words = site.net().runner_of_board(place, &name(place));
     let mut board = Command::new(&words[0]);
     board.args(&words[1..]).args(command).env("DBUS_SYSTEM_BUS_ADDRESS", bus);
     board.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it is installed")
@@ -298,20 +298,21 @@ fn on_board(site: &Site, place: usize, bus: &str, command: &[&str]) -> Child {
 
 /// On a board with avahi, avahi answers for the member. The name of a neighbour's member without avahi is the same, and must not
 /// take the name from this one.
+#[test]
 fn avahi_answers_for_its_board() {
     let Some(mut site) = Site::build(3) else { return };
     let Some(mut avahi) = Avahi::start(&mut site, 0) else { return };
     let mut book = Book::new();
     let _ = first_board(&mut site, &["--discovery", "mdns"], &mut book);
-    site.wait_for_word(0, "as \"n1\", through avahi");
+    site.wait_for_log(0, "as \"n1\", through avahi");
     site.serve(1, &["--discovery", "mdns", "--name", "n1"]);
-    site.wait_for_word(1, "members of a cluster are in this network, at 10.77.0.1:2380");
+    site.wait_for_log(1, "members of a cluster are in this network, at 10.77.0.1:2380");
     ask(&site, 1, &[SERVICE], "_solder._tcp.local PTR n1 (2)._solder._tcp.local");
     assert_eq!(ask(&site, 1, &[("n1.local", Rtype::A), SERVICES], LISTED).records, [LISTED]);
     ask(&site, 0, &[("n1.local", Rtype::A)], "n1.local A 10.77.0.1");
     // Only avahi may have a socket on the mDNS port, because it must receive all unicast packets to this port.
     let sockets =
-        site.net.at_home(0, || fs::read_to_string("/proc/thread-self/net/udp").expect("it is there"));
+        site.net().at_home(0, || fs::read_to_string("/proc/thread-self/net/udp").expect("it is there"));
     assert_eq!(sockets.matches(":14E9 ").count(), 1, "{sockets}");
     avahi.restart(&site, 0);
     let place = "n1._solder._tcp.local SRV n1.local 2380";
@@ -322,6 +323,7 @@ fn avahi_answers_for_its_board() {
 }
 
 /// A name that a machine of another cluster has is left to it.
+#[test]
 fn avahi_publishes_the_names_of_services() {
     let Some(mut site) = Site::build(3) else { return };
     let Some(mut avahi) = Avahi::start(&mut site, 0) else { return };
@@ -339,10 +341,7 @@ fn avahi_publishes_the_names_of_services() {
     add(&site, 1, "shop");
     ask(&site, 1, &[("shop.local", Rtype::A)], "shop.local A 10.77.0.2");
     add(&site, 0, "shop");
-    site.wait_for_word(
-        0,
-        "shop.local is not published for the service shop: 10.77.0.2 has this name already",
-    );
+    site.wait_for_log(0, "shop.local is not published for the service shop: 10.77.0.2 has this name already");
     add(&site, 0, "n1");
-    site.wait_for_word(0, "n1.local leads to this board in any case");
+    site.wait_for_log(0, "n1.local leads to this board in any case");
 }

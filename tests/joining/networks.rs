@@ -4,20 +4,22 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use domain::base::Rtype;
 
-use crate::{support::net::loudly, joining::{invited::{alone, first_board}, judge::{Book, is_one_cluster, voters_of}, moves::move_to, nearby::{Avahi, ask, ask_from}, runner::{Scene, scenes}, site::Site, together::VOTERS_MAX}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    boards_join_over_ipv6_alone,
-    an_invitation_names_the_board_in_each_network,
-    a_service_is_found_in_each_network,
-    a_service_is_found_over_ipv6_alone,
-];
+use super::{
+    invited::{alone, first_board},
+    judge::{Book, is_one_cluster, voters_of},
+    moves::move_to,
+    nearby::{Avahi, ask, ask_from},
+    site::Site,
+    together::VOTERS_MAX,
+};
+use crate::support::skip;
 
 /// There is no router, and so no default route.
+#[test]
 fn boards_join_over_ipv6_alone() {
     let Some(mut site) = Site::build(2) else { return };
-    if !site.all().into_iter().all(|place| site.net.renumber_to_v6(place)) {
-        return loudly("SKIPPED: IPv6 WAS NOT TESTED: the kernel has none");
+    if !site.all().into_iter().all(|place| site.net_mut().renumber_to_v6(place)) {
+        return skip::unsupported("the kernel has no IPv6");
     }
     let mut book = Book::new();
     let url = first_board(&mut site, &[], &mut book);
@@ -33,11 +35,12 @@ fn boards_join_over_ipv6_alone() {
 
 /// The first board cannot know in which network the others will be. So its URL contains its current address in each of its
 /// networks.
+#[test]
 fn an_invitation_names_the_board_in_each_network() {
     let Some(mut site) = Site::build(2) else { return };
-    site.net.add_network(0, "card0", Ipv4Addr::new(10, 99, 0, 7));
-    site.net.add_network(0, "docker0", Ipv4Addr::new(172, 17, 0, 1));
-    site.net.route_by_default(0);
+    site.net().add_network(0, "card0", Ipv4Addr::new(10, 99, 0, 7));
+    site.net().add_network(0, "docker0", Ipv4Addr::new(172, 17, 0, 1));
+    site.net().route_by_default(0);
     let mut book = Book::new();
     alone(&mut site, &[], &mut book);
     let url = site.invite(0, &[]);
@@ -59,12 +62,13 @@ fn add(site: &Site, name: &str) {
 }
 
 /// A board between a router and its own access point. It serves more than avahi takes in one group of records.
+#[test]
 fn a_service_is_found_in_each_network() {
     for has_avahi in [false, true] {
         let Some(mut site) = Site::build(2) else { return };
         let addresses = [Ipv4Addr::new(10, 99, 0, 1), Ipv4Addr::new(10, 99, 0, 9)];
-        site.net.join_by_wire([0, 1], "wlan0", addresses);
-        site.net.route_by_default(0);
+        site.net().join_by_wire([0, 1], "wlan0", addresses);
+        site.net().route_by_default(0);
         let _avahi = match has_avahi.then(|| Avahi::start(&mut site, 0)) {
             Some(None) => return,
             avahi => avahi,
@@ -80,15 +84,16 @@ fn a_service_is_found_in_each_network() {
             let record = format!("{name} A {here}");
             assert_eq!(ask_from(&site, there, here, &question, &record).records, [record]);
         }
-        site.wait_for_word(0, "is found in this network as web39.local, at 10.77.0.1 and 10.99.0.1");
+        site.wait_for_log(0, "is found in this network as web39.local, at 10.77.0.1 and 10.99.0.1");
     }
 }
 
+#[test]
 fn a_service_is_found_over_ipv6_alone() {
     for has_avahi in [false, true] {
         let Some(mut site) = Site::build(2) else { return };
-        if !site.all().into_iter().all(|place| site.net.renumber_to_v6(place)) {
-            return loudly("SKIPPED: IPv6 WAS NOT TESTED: the kernel has none");
+        if !site.all().into_iter().all(|place| site.net_mut().renumber_to_v6(place)) {
+            return skip::unsupported("the kernel has no IPv6");
         }
         let _avahi = match has_avahi.then(|| Avahi::start(&mut site, 0)) {
             Some(None) => return,
@@ -98,6 +103,6 @@ fn a_service_is_found_over_ipv6_alone() {
         site.wait_until_serving(0);
         add(&site, "web");
         ask(&site, 0, &[("web.local", Rtype::AAAA)], "web.local AAAA fd77::1");
-        site.wait_for_word(0, "is found in this network as web.local, at fd77::1");
+        site.wait_for_log(0, "is found in this network as web.local, at fd77::1");
     }
 }

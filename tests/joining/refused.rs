@@ -5,24 +5,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    a_wrong_url_is_refused_with_a_reason,
-    invitations_that_have_ended,
-    a_cluster_that_is_full,
-    boards_with_equal_names_get_suffixes,
-    a_board_waits_for_unreachable_hosts,
-    an_unreachable_service_is_waited_for_and_an_unknown_token_refused,
-    an_invitation_for_two_boards_admits_two_of_five,
-    replicas_never_vote,
-    one_reachable_host_is_enough,
-    one_reachable_discovery_service_is_enough
-];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    site::Site,
+};
+use crate::support::{cluster::name, wait::TIMEOUT};
 
 /// Waits until the board has ended, and gives its last log line.
 pub(crate) fn how_it_ended(site: &mut Site, place: usize) -> String {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let status = loop {
         if let Some(status) = site.boards[place].ended() {
             break status;
@@ -41,7 +33,7 @@ pub(crate) fn is_refused(site: &mut Site, place: usize, flags: &[&str], words: &
     let line = how_it_ended(site, place);
     assert!(words.iter().all(|word| line.contains(word)), "{flags:?}: {line:?} lacks some of {words:?}");
     assert!(!line.contains('\t') && line.len() < 600, "{line:?} is long");
-    site.lose_disk(place);
+    site.wipe(place);
 }
 
 /// Changes the last digit of this part of a URL.
@@ -63,6 +55,7 @@ pub(crate) fn id_in(url: &str) -> &str {
     url.split("/join/").nth(1).and_then(|rest| rest.split('#').next()).expect("an invitation")
 }
 
+#[test]
 fn a_wrong_url_is_refused_with_a_reason() {
     let Some(mut site) = Site::build(3) else { return };
     let mut book = Book::new();
@@ -98,6 +91,7 @@ fn a_wrong_url_is_refused_with_a_reason() {
     is_one_cluster(&site, &[0, 1], 1, &book);
 }
 
+#[test]
 fn invitations_that_have_ended() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
@@ -116,9 +110,9 @@ fn invitations_that_have_ended() {
     site.join(1, &once);
 
     let short = site.invite(0, &["--ttl=1s"]);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while site.command(0, &["invite", "--list"]).output.contains(id_in(&short)) {
-        assert!(Instant::now() < deadline, "it does not end\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "it does not end\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(200));
     }
     is_refused(&mut site, 2, &["--discovery", &short], &["has no valid token", "solder invite"]);
@@ -132,6 +126,7 @@ fn invitations_that_have_ended() {
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
+#[test]
 fn a_cluster_that_is_full() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
@@ -150,6 +145,7 @@ fn a_cluster_that_is_full() {
 }
 
 /// All cards have copies of one image, so all hosts have the same name.
+#[test]
 fn boards_with_equal_names_get_suffixes() {
     let Some(mut site) = Site::with_hosts(4, |_| "raspberrypi".to_owned()) else { return };
     let mut book = Book::new();
@@ -172,18 +168,20 @@ fn boards_with_equal_names_get_suffixes() {
 }
 
 /// The board may succeed later, so it waits and says so.
+#[test]
 fn a_board_waits_for_unreachable_hosts() {
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
     let url = first_board(&mut site, &[], &mut book);
-    site.net.unplug(0);
+    site.net().unplug(0);
     site.serve(1, &["--discovery", &url]);
-    site.wait_for_word(1, "waiting to join the cluster");
+    site.wait_for_log(1, "waiting to join the cluster");
     assert!(site.boards[1].ended().is_none());
-    site.net.plug(0);
+    site.net().plug(0);
     is_one_cluster(&site, &site.all(), 1, &book);
 }
 
+#[test]
 fn an_unreachable_service_is_waited_for_and_an_unknown_token_refused() {
     let Some(mut site) = Site::build(2) else { return };
     site.start_service();
@@ -204,31 +202,32 @@ fn an_unreachable_service_is_waited_for_and_an_unknown_token_refused() {
     // A URL with a secret that differs from the one of the other boards.
     site.kill_service();
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_word(0, "the discovery service cannot be reached");
+    site.wait_for_log(0, "the discovery service cannot be reached");
     site.start_service();
     site.wait_until_serving(0);
     let (head, last) = url.split_at(url.len() - 1);
     let other = format!("{head}{}", if last == "0" { "1" } else { "0" });
     // The board says so, and does not found a second cluster.
     site.serve(1, &["--discovery", &other]);
-    site.wait_for_word(1, "with another secret than this board's URL has");
+    site.wait_for_log(1, "with another secret than this board's URL has");
     site.boards[1].kill();
-    site.lose_disk(1);
+    site.wipe(1);
     site.join(1, &url);
     is_one_cluster(&site, &site.all(), 1, &Book::new());
 }
 
 /// The limit holds even if all boards ask at the same moment.
+#[test]
 fn an_invitation_for_two_boards_admits_two_of_five() {
     let Some(mut site) = Site::build(6) else { return };
     let mut book = Book::new();
     first_board(&mut site, &[], &mut book);
     let url = site.invite(0, &["--uses=2"]);
     (1..6).for_each(|place| site.serve(place, &["--discovery", &url]));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut in_it = site.all();
     while in_it.len() > 3 {
-        assert!(Instant::now() < deadline, "all go on\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "all go on\n{}", site.log_tails());
         in_it.retain(|place| site.boards[*place].ended().is_none());
         thread::sleep(Duration::from_millis(20));
     }
@@ -240,6 +239,7 @@ fn an_invitation_for_two_boards_admits_two_of_five() {
 }
 
 /// A board that was invited as a replica never becomes a voter.
+#[test]
 fn replicas_never_vote() {
     let Some(mut site) = Site::build(3) else { return };
     let mut book = Book::new();
@@ -254,20 +254,21 @@ fn replicas_never_vote() {
 }
 
 /// It is enough if one host answers. If that member cannot admit boards itself, it names others.
+#[test]
 fn one_reachable_host_is_enough() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
     let url = first_board(&mut site, &[], &mut book);
     site.join(1, &url);
     let (_, rest) = url.split_once("/join/").expect("an invitation");
-    let learner = site.net.address(1, 2380);
+    let learner = site.net().address(1, 2380);
     let url = format!("https://10.77.0.200:2380,{learner}/join/{rest}");
     let begun = Instant::now();
     site.join(2, &url);
     let usual = begun.elapsed();
     // For an address in its own network, a board learns quickly that no host has it. For any other address, it has to wait for a
     // timeout.
-    site.net.route_by_default(3);
+    site.net().route_by_default(3);
     let begun = Instant::now();
     site.join(3, &url.replace("10.77.0.200", "192.0.2.7"));
     assert!(
@@ -279,6 +280,7 @@ fn one_reachable_host_is_enough() {
 }
 
 /// A service that does not answer delays the board only once. While one does not answer, the token must not be called unknown.
+#[test]
 fn one_reachable_discovery_service_is_enough() {
     let Some(mut site) = Site::build(1) else { return };
     site.start_service();
@@ -287,17 +289,17 @@ fn one_reachable_discovery_service_is_enough() {
         url.replacen("http://", "http://192.0.2.7:2379,", 1).to_uppercase().replacen("HTTP", "http", 1);
     let (start, _) = dead.rsplit_once('/').expect("a token");
     let unknown = format!("{start}/{}#{}", "0".repeat(32), "0".repeat(32));
-    site.net.route_by_default(0);
+    site.net().route_by_default(0);
     site.serve(0, &["--discovery", &unknown]);
-    site.wait_for_word(0, "the discovery service cannot be reached");
+    site.wait_for_log(0, "the discovery service cannot be reached");
     site.boards[0].kill();
-    site.lose_disk(0);
+    site.wipe(0);
     let url = site.new_token(1);
     let begun = Instant::now();
     site.join(0, &url);
     let usual = begun.elapsed();
     site.boards[0].kill();
-    site.lose_disk(0);
+    site.wipe(0);
     let begun = Instant::now();
     site.join(0, &dead);
     assert!(

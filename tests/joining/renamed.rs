@@ -5,26 +5,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{joining::{runner::{Scene, scenes}, site::{PATIENCE, Site}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![commands_and_wires_follow_a_new_name];
+use super::site::Site;
+use crate::support::wait::TIMEOUT;
 
 fn ok(site: &Site, at: usize, arguments: &[&str]) -> String {
     let said = site.command(at, arguments);
-    assert_eq!(said.status, 0, "{said:?}\n{}", site.last_words());
+    assert_eq!(said.status, 0, "{said:?}\n{}", site.log_tails());
     said.output
 }
 
 fn is(site: &Site, device: &str, value: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let key = format!("devices/{device}");
     while site.command(0, &["get", "--print-value-only", &key]).output.trim() != value {
         let keys = site.command(0, &["get", "--prefix", "devices/"]).output;
-        assert!(Instant::now() < deadline, "{device} is not {value}\n{keys}\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "{device} is not {value}\n{keys}\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(100));
     }
 }
 
+#[test]
 fn commands_and_wires_follow_a_new_name() {
     let Some(mut site) = Site::build(2) else { return };
     let file = site.scratch.path().join("solder.toml");

@@ -7,14 +7,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster}, runner::{Scene, scenes}, site::{PATIENCE, Site, name}, writer::{FOR_ALL, meanwhile}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    keys_are_renewed_while_clients_write,
-    a_renewal_survives_a_crash_at_each_step,
-    a_board_that_was_away_learns_the_newest_keys,
-    a_lone_board_and_a_learner_renew_their_keys
-];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    site::Site,
+    writer::{FOR_ALL, meanwhile},
+};
+use crate::support::{cluster::name, skip::print_uncaptured, wait::TIMEOUT};
 
 const DIE_AT: &str = "SOLDER_TEST_DIE_AT";
 
@@ -41,7 +40,7 @@ fn key(site: &Site, place: usize) -> Vec<u8> {
 fn renew(site: &Site, place: usize) -> String {
     let before = key(site, place);
     let said = site.command(place, &["member", "renew-key"]);
-    assert_eq!(said.status, 0, "{said:?}\n{}", site.last_words());
+    assert_eq!(said.status, 0, "{said:?}\n{}", site.log_tails());
     assert_ne!(key(site, place), before, "the key was not renewed");
     said.output.trim().to_owned()
 }
@@ -60,6 +59,7 @@ fn restart(site: &mut Site, place: usize) {
     site.wait_until_serving(place);
 }
 
+#[test]
 fn keys_are_renewed_while_clients_write() {
     let mut book = Book::new();
     let Some(mut site) = three(&[FOR_ALL], &mut book) else { return };
@@ -68,7 +68,7 @@ fn keys_are_renewed_while_clients_write() {
     let all = site.all();
     let (written, pause) = meanwhile(&mut site, &all, |site| {
         // Each board renews its key once, including the leader, and then the leader renews it once more.
-        let leader = site.leader(&site.all());
+        let leader = site.leader_among(&site.all());
         for place in [0, 1, 2, leader] {
             let status = site.status_in_time(place);
             let said = renew(site, place);
@@ -76,12 +76,12 @@ fn keys_are_renewed_while_clients_write() {
             assert!(said.contains(&id) && said.contains(told), "{said}");
             let digits = said.rsplit(' ').next().unwrap_or_default();
             assert_eq!(digits.len(), 64, "{said}");
-            site.wait_for_word(place, &format!("old key revoked: new SHA-256 {digits}"));
+            site.wait_for_log(place, &format!("old key revoked: new SHA-256 {digits}"));
         }
-        assert_eq!(site.leader(&site.all()), leader, "the renewal has changed the leader");
+        assert_eq!(site.leader_among(&site.all()), leader, "the renewal has changed the leader");
     });
-    loudly(&format!("{} writes, none for {pause:?}", written.len()));
-    assert!(pause.is_within(PAUSE_MAX), "no write was accepted for {pause:?}\n{}", site.last_words());
+    print_uncaptured(&format!("{} writes, none for {pause:?}", written.len()));
+    assert!(pause.is_within(PAUSE_MAX), "no write was accepted for {pause:?}\n{}", site.log_tails());
     book.extend(written);
     is_one_cluster(&site, &site.all(), 3, &book);
     for place in site.all() {
@@ -96,7 +96,7 @@ fn keys_are_renewed_while_clients_write() {
     copy(&stolen, &tls);
     site.boards[1].launch();
     let refused = "has not shown the key that the list of members has for it";
-    site.wait_for_word(1, refused);
+    site.wait_for_log(1, refused);
     assert!(!site.serves(1));
     site.boards[1].kill();
     fs::remove_dir_all(&tls).expect("it is there");
@@ -112,7 +112,7 @@ fn dies_at(site: &mut Site, place: usize, step: &str, is_renewed: bool) {
     let before = key(site, place);
     let said = site.command(place, &["member", "renew-key"]);
     assert_ne!(said.status, 0, "{step}: {said:?}");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while site.boards[place].ended().is_none() {
         assert!(Instant::now() < deadline, "{} goes on at {step}", name(place));
         thread::sleep(Duration::from_millis(10));
@@ -125,15 +125,16 @@ fn dies_at(site: &mut Site, place: usize, step: &str, is_renewed: bool) {
     assert!(!tls.join("next.key").exists() && !tls.join("next.crt").exists(), "{step}");
 }
 
+#[test]
 fn a_renewal_survives_a_crash_at_each_step() {
     let mut book = Book::new();
     let Some(mut site) = three(&[], &mut book) else { return };
     let new_key = "old key revoked";
     for (number, step) in ["made", "certified", "half", "kept", "told"].into_iter().enumerate() {
-        let others = site.all_but(site.leader(&site.all()));
+        let others = site.all_but(site.leader_among(&site.all()));
         // Any board may be the one that dies. At the steps in the middle, the leader is one of them, too.
         let who = match step {
-            "half" | "kept" => vec![site.leader(&site.all()), others[0]],
+            "half" | "kept" => vec![site.leader_among(&site.all()), others[0]],
             _ => vec![others[number % 2]],
         };
         for place in who {
@@ -142,7 +143,7 @@ fn a_renewal_survives_a_crash_at_each_step() {
             if is_renewed {
                 // The board completes the renewal without help. All others must know its new key even after a restart, when they
                 // have only their stored list of members.
-                site.wait_for_word(place, new_key);
+                site.wait_for_log(place, new_key);
                 site.all_but(place).into_iter().for_each(|other| restart(&mut site, other));
             }
             is_one_cluster(&site, &site.all(), 3, &book);
@@ -153,20 +154,21 @@ fn a_renewal_survives_a_crash_at_each_step() {
 }
 
 /// A board that was away has an outdated key of the leader in its list. Only the leader can send it the newer list.
+#[test]
 fn a_board_that_was_away_learns_the_newest_keys() {
     let mut book = Book::new();
     let Some(mut site) = three(&[], &mut book) else { return };
-    let leader = site.leader(&site.all());
+    let leader = site.leader_among(&site.all());
     let others = site.all_but(leader);
     let (away, other) = (others[0], others[1]);
     site.boards[away].kill();
     renew(&site, leader);
     renew(&site, leader);
     renew(&site, other);
-    assert_eq!(site.leader(&[leader, other]), leader);
+    assert_eq!(site.leader_among(&[leader, other]), leader);
     site.boards[away].launch();
     site.wait_until_serving(away);
-    assert_eq!(site.leader(&site.all()), leader, "the renewal has changed the leader");
+    assert_eq!(site.leader_among(&site.all()), leader, "the renewal has changed the leader");
     is_one_cluster(&site, &site.all(), 3, &book);
     // A board may also renew its key while it cannot tell any other board about it.
     site.boards[other].set_environment(DIE_AT, "renewal: kept");
@@ -180,11 +182,12 @@ fn a_board_that_was_away_learns_the_newest_keys() {
     // Now two boards run, and one of them has never heard of the other's new key. They must form a majority all the same.
     site.boards[other].launch();
     site.wait_until_serving(other);
-    site.wait_for_word(other, "old key revoked");
+    site.wait_for_log(other, "old key revoked");
     site.boards[leader].launch();
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
+#[test]
 fn a_lone_board_and_a_learner_renew_their_keys() {
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
@@ -206,7 +209,7 @@ fn a_lone_board_and_a_learner_renew_their_keys() {
     let said = site.command(0, &["member", "renew-key", &name(1)]);
     let id = format!("{:x}", site.status(1).expect("it serves").id);
     assert!(said.output.contains(&id), "{said:?}");
-    assert!(said.status == 0 && key(&site, 1) != before, "{said:?}\n{}", site.last_words());
+    assert!(said.status == 0 && key(&site, 1) != before, "{said:?}\n{}", site.log_tails());
     is_one_cluster(&site, &site.all(), 1, &book);
     site.all().into_iter().for_each(|place| restart(&mut site, place));
     is_one_cluster(&site, &site.all(), 1, &book);

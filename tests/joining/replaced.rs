@@ -5,10 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, losses::{REPLACE_AFTER, id_of}, refused::how_it_ended, runner::{Scene, scenes}, site::{PATIENCE, Site, name}}};
-
-pub(crate) const SCENES: &[Scene] =
-    scenes![a_new_board_takes_the_place_of_a_dead_one, neither_a_living_board_nor_none_is_replaced];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    losses::{REPLACE_AFTER, id_of},
+    refused::how_it_ended,
+    site::Site,
+};
+use crate::support::{cluster::name, wait::TIMEOUT};
 
 const GPIO: &str = "--gpio=simulated";
 
@@ -22,19 +26,20 @@ fn names(site: &Site, at: usize) -> Vec<String> {
 
 fn ok(site: &Site, at: usize, arguments: &[&str]) -> String {
     let said = site.command(at, arguments);
-    assert_eq!(said.status, 0, "{said:?}\n{}", site.last_words());
+    assert_eq!(said.status, 0, "{said:?}\n{}", site.log_tails());
     said.output
 }
 
 /// Waits until the cluster has this state of a device.
 fn is(site: &Site, key: &str, value: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !site.command(0, &["get", "--print-value-only", key]).output.starts_with(value) {
-        assert!(Instant::now() < deadline, "{key} is not {value}\n{}", site.last_words());
+        assert!(Instant::now() < deadline, "{key} is not {value}\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(100));
     }
 }
 
+#[test]
 fn a_new_board_takes_the_place_of_a_dead_one() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
@@ -48,7 +53,7 @@ fn a_new_board_takes_the_place_of_a_dead_one() {
     site.boards[1].kill();
     let flags = ["--discovery", &url, GPIO, "--replace=n2"];
     site.serve(3, &flags);
-    site.wait_for_word(3, "to take the place of n2");
+    site.wait_for_log(3, "to take the place of n2");
     // The power fails meanwhile.
     site.boards[3].kill();
     site.boards[3].launch();
@@ -73,16 +78,17 @@ fn a_new_board_takes_the_place_of_a_dead_one() {
     is_one_cluster(&site, &[0, 2, 3], 3, &book);
 }
 
+#[test]
 fn neither_a_living_board_nor_none_is_replaced() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
     let url = first_board(&mut site, &["--voters=3", REPLACE_AFTER], &mut book);
     site.join(1, &url);
     site.serve(2, &["--discovery", &url, "--replace=n2"]);
-    site.wait_for_word(2, "n2 is not replaced: n2 runs");
+    site.wait_for_log(2, "n2 is not replaced: n2 runs");
     site.wait_until_serving(2);
     site.serve(3, &["--discovery", &url, "--replace=attic"]);
-    site.wait_for_word(3, "no member was called attic");
+    site.wait_for_log(3, "no member was called attic");
     site.wait_until_serving(3);
     is_one_cluster(&site, &site.all(), 3, &book);
     let joined = names(&site, 0);

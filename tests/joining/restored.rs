@@ -2,13 +2,17 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
-use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, refused::how_it_ended, runner::{Scene, scenes}, site::{Site, unsigned}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![a_restored_ca_keeps_old_urls_valid];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    refused::how_it_ended,
+    site::Site,
+};
+use crate::support::cluster::unsigned;
 
 fn ok(site: &Site, place: usize, arguments: &[&str]) -> String {
     let said = site.command(place, arguments);
-    assert_eq!(said.status, 0, "{arguments:?}: {said:?}\n{}", site.last_words());
+    assert_eq!(said.status, 0, "{arguments:?}: {said:?}\n{}", site.log_tails());
     format!("{}{}", said.output, said.errors)
 }
 
@@ -18,6 +22,7 @@ fn fails(site: &Site, place: usize, arguments: &[&str], word: &str) {
     assert_eq!(said.errors.lines().count(), 1, "{said:?}");
 }
 
+#[test]
 fn a_restored_ca_keeps_old_urls_valid() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
@@ -79,7 +84,7 @@ fn a_restored_ca_keeps_old_urls_valid() {
     ok(&site, 0, &["snapshot", "save", &offline, "--data-dir", &dir(&site, 0), "--with-authority"]);
     let copies = [&copy, &format!("{offline}.authority")].map(|path| fs::read(path).expect("a copy"));
     assert_eq!(copies[0], copies[1]);
-    site.lose_disk(0);
+    site.wipe(0);
     let restore = ["snapshot", "restore", &file, "--data-dir", &dir(&site, 0)];
     let together = "--initial-cluster=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
     let said = site.command(0, &[&restore[..], &["--name=n1", "--with-authority", together]].concat());
@@ -93,9 +98,9 @@ fn a_restored_ca_keeps_old_urls_valid() {
     site.serve(2, &["--discovery", &url]);
     let line = how_it_ended(&mut site, 2);
     assert!(line.contains("is not of the cluster that the URL is for"), "{line}");
-    site.lose_disk(2);
+    site.wipe(2);
     site.boards[0].kill();
-    site.lose_disk(0);
+    site.wipe(0);
     // With the CA's key, boards can join with the old URL, and the saved keys are there.
     ok(&site, 0, &[&restore[..], &["--with-authority"]].concat());
     site.serve(0, &[]);
@@ -104,17 +109,17 @@ fn a_restored_ca_keeps_old_urls_valid() {
     assert!(new.cluster != old.cluster && new.id != old_id, "{new:?} is not another than {old:?}");
     [2, 3].into_iter().for_each(|place| {
         if place == 3 {
-            site.lose_disk(3);
+            site.wipe(3);
         }
         site.join(place, &url);
     });
     is_one_cluster(&site, &[0, 2, 3], 3, &book);
     // A member of the old cluster that still has its old data is not a member of the new cluster, and does not disturb it.
     site.boards[1].launch();
-    assert!(!site.serves(1), "the old member found a majority\n{}", site.last_words());
+    assert!(!site.serves(1), "the old member found a majority\n{}", site.log_tails());
     is_one_cluster(&site, &[0, 2, 3], 3, &book);
     site.boards[1].kill();
-    site.lose_disk(1);
+    site.wipe(1);
     site.join(1, &url);
     is_one_cluster(&site, &site.all(), 3, &book);
 }

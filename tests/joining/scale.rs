@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! cargo build --release
-//! SOLDER_UNDER_TEST=target/release/solder cargo test --test joining what_a_cluster_costs -- --ignored --nocapture
+//! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_a_cluster_costs -- --ignored --nocapture
 //! ```
 //!
 //! All members are processes on this machine. They are connected over loopback, and their data is in `TMPDIR`; if that is on a
@@ -23,14 +23,14 @@ use std::{
 };
 
 use serde_json::json;
-use tempfile::TempDir;
 
-use crate::{support::{
-        client::{Client, Trouble, b64},
-        follower::Follower,
-        net::loudly,
-        server::{Server, binary, free_address},
-    }, joining::{runner::{Scene, scenes}, site::unsigned}};
+use crate::support::{
+    client::{Client, Trouble, b64},
+    cluster::{Cluster, unsigned},
+    follower::Follower,
+    server::{Server, binary, free_address},
+    skip::print_uncaptured,
+};
 
 const CLUSTERS: &str = "3,5,7,3+20,3+50,3+100,3+100+house";
 const CLIENTS: usize = 16;
@@ -52,12 +52,12 @@ devices.door = { line = "GPIO22" }
 service.sensor = { port = 5683, udp = true }
 "#;
 
-pub(crate) const BY_HAND: &[Scene] = scenes![what_a_cluster_costs];
-
 /// Prints a table. It does not check the figures.
+#[test]
+#[ignore = "a long measurement"]
 fn what_a_cluster_costs() {
     let sizes = env::var("CLUSTERS").unwrap_or_else(|_| CLUSTERS.to_owned());
-    loudly(&format!("{} of {}, data in {}", sizes, binary().display(), env::temp_dir().display()));
+    print_uncaptured(&format!("{} of {}, data in {}", sizes, binary().display(), env::temp_dir().display()));
     let rows: Vec<String> = sizes.split(',').map(|size| measure(size).row(size)).collect();
     println!("{HEAD}\n{}", rows.join("\n"));
 }
@@ -66,50 +66,48 @@ fn measure(size: &str) -> Figures {
     let members = size.trim_end_matches("+house");
     let (voters, learners) = members.split_once('+').unwrap_or((members, "0"));
     let number = |text: &str| text.parse::<usize>().expect("a number");
-    let cluster = Cluster::found(number(voters), members != size).grow(number(learners));
+    let cluster = Fleet::found(number(voters), members != size).grow(number(learners));
     let figures = cluster.measure();
     println!("{HEAD}\n{}", figures.row(size));
     figures
 }
 
-/// The voters come first in the list. The processes end before their directories are removed.
-pub(crate) struct Cluster {
-    pub(crate) members: Vec<Server>,
+/// Voters and learners that have joined by URL. The voters come first in the list.
+pub(crate) struct Fleet {
+    pub(crate) cluster: Cluster,
     is_house: bool,
     voters: usize,
-    scratch: TempDir,
 }
 
-impl Cluster {
+impl Fleet {
     /// Founds a cluster with a token of a discovery service, which ends once the cluster is formed.
-    pub(crate) fn found(voters: usize, is_house: bool) -> Cluster {
+    pub(crate) fn found(voters: usize, is_house: bool) -> Fleet {
         let service = Server::fresh();
         let endpoint = service.address().to_string();
         let url = solder(&["discovery", "new", "--size", &voters.to_string(), "--endpoints", &endpoint]);
-        let scratch = TempDir::new().expect("a temporary directory");
-        let mut cluster = Cluster { members: Vec::new(), is_house, voters, scratch };
+        let mut cluster = Fleet { cluster: Cluster::named(&[]), is_house, voters };
         cluster.launch(voters, &["--discovery", &url, "--voters", &voters.to_string()]);
         cluster.wait_for(voters);
         cluster
     }
 
-    pub(crate) fn grow(mut self, learners: usize) -> Cluster {
-        let endpoint = self.members[0].address().to_string();
+    pub(crate) fn grow(mut self, learners: usize) -> Fleet {
+        let endpoint = self.cluster.boards[0].address().to_string();
         let url = solder(&["invite", "--role", "replica", "--endpoints", &endpoint]);
         let all = self.voters + learners;
-        while self.members.len() < all {
-            let more = TOGETHER.min(all - self.members.len());
+        while self.cluster.boards.len() < all {
+            let more = TOGETHER.min(all - self.cluster.boards.len());
             self.launch(more, &["--discovery", &url]);
-            self.wait_for(self.members.len());
+            self.wait_for(self.cluster.boards.len());
         }
         self
     }
 
     fn launch(&mut self, count: usize, flags: &[&str]) {
         for _ in 0..count {
-            let name = format!("m{}", self.members.len());
-            let home = self.scratch.path().join(&name);
-            fs::create_dir(&home).expect("a directory");
+            let name = format!("m{}", self.cluster.boards.len());
+            let member = self.cluster.add_board(&name);
+            let home = self.cluster.home(member);
             let (name, peers) =
                 (format!("--name={name}"), format!("--listen-peer-urls=https://{}", free_address()));
             let settings = home.join("solder.toml");
@@ -117,17 +115,16 @@ impl Cluster {
             let (settings, dns) =
                 (format!("--config-file={}", settings.display()), format!("--dns={}", free_address()));
             let all = [&[&name, &peers, &settings, &dns, "--no-mdns"], flags].concat();
-            let mut member = Server::stopped(&home, &all);
-            member.launch();
-            self.members.push(member);
+            self.cluster.boards[member].set_args(&all);
+            self.cluster.start(member);
         }
     }
 
     /// Waits until all members answer, and the list contains `count` members that have started.
     fn wait_for(&mut self, count: usize) {
         let began = Instant::now();
-        self.members.iter_mut().for_each(|member| member.wait().unwrap_or_else(|why| panic!("{why}")));
-        self.members[0].client().until(PATIENCE, |client| {
+        self.cluster.launch_all();
+        self.cluster.boards[0].client().until(PATIENCE, |client| {
             let list = client.call("/v3/cluster/member/list", &json!({}))?;
             let members = list["members"].as_array().into_iter().flatten();
             let (learners, voters): (Vec<_>, Vec<_>) = members
@@ -138,26 +135,18 @@ impl Cluster {
                 _ => Err(Trouble::Unsent(format!("{} voters, {} learners", voters.len(), learners.len()))),
             }
         });
-        loudly(&format!("{count} members after {:?}", began.elapsed()));
-    }
-
-    fn leader(&self) -> usize {
-        let is_leader = |member: &Server| {
-            let status = member.client().call("/v3/maintenance/status", &json!({})).expect("it serves");
-            unsigned(&status["leader"]) == unsigned(&status["header"]["member_id"])
-        };
-        self.members[..self.voters].iter().position(is_leader).expect("a leader")
+        print_uncaptured(&format!("{count} members after {:?}", began.elapsed()));
     }
 
     fn measure(&self) -> Figures {
         thread::sleep(SETTLING);
-        let place = self.leader();
-        let leader = &self.members[place];
+        let place = self.cluster.leader();
+        let leader = &self.cluster.boards[place];
         if self.is_house {
             let endpoint = leader.address().to_string();
             let keys = solder(&["get", "", "--prefix", "--keys-only", "--endpoints", &endpoint]);
             let published = ["/door/info", "services/sensor/"].map(|part| keys.matches(part).count());
-            assert_eq!(published, [self.members.len(); 2], "{keys}");
+            assert_eq!(published, [self.cluster.boards.len(); 2], "{keys}");
         }
         let time = seconds("SECONDS_IDLE", 60);
         // A minute after the last change, members write down what is committed.
@@ -179,7 +168,7 @@ impl Cluster {
         let after = self.look();
         let loaded = after[place].since(&before[place]);
         let all_cpu = after.iter().zip(&before).map(|(now, before)| now.cpu - before.cpu).sum();
-        assert_eq!(self.leader(), place, "another one leads now: measure again");
+        assert_eq!(self.cluster.leader(), place, "another one leads now: measure again");
         Figures {
             puts,
             spread,
@@ -198,15 +187,19 @@ impl Cluster {
         let asked =
             Command::new("ss").arg("-tinpOH").args(["state", "established"]).output().expect("ss runs");
         let sockets = String::from_utf8(asked.stdout).expect("text");
-        self.members.iter().map(|member| Look::at(member, &sockets)).collect()
+        self.cluster.boards.iter().map(|member| Look::at(member, &sockets)).collect()
     }
 
     /// The median time from a put until the watches on all members have told it.
     fn spread(&self, leader: &Server) -> Duration {
         let mut client = leader.client();
         let first = client.put(b"spread", b"").expect("it serves");
-        let watches: Vec<_> =
-            self.members.iter().map(|member| Follower::new(member.address(), b"spread", first)).collect();
+        let watches: Vec<_> = self
+            .cluster
+            .boards
+            .iter()
+            .map(|member| Follower::new(member.address(), b"spread", first))
+            .collect();
         let mut times = [(); 21].map(|()| {
             thread::sleep(Duration::from_millis(250));
             let (began, revision) = (Instant::now(), client.put(b"spread", b"").expect("it serves"));
@@ -226,7 +219,7 @@ impl Cluster {
             Ok(unsigned(&status["header"]["revision"]))
         };
         let last = applied(&mut leader.client()).expect("it serves");
-        for member in &self.members {
+        for member in &self.cluster.boards {
             member.client().until(PATIENCE, |client| match applied(client)? {
                 revision if revision >= last => Ok(()),
                 revision => Err(Trouble::Unsent(format!("at {revision} of {last}"))),
@@ -242,7 +235,7 @@ impl Cluster {
             bytes.sort_unstable();
             bytes.get(bytes.len() / 2).copied()
         };
-        let (voters, learners) = self.members.split_at(self.voters);
+        let (voters, learners) = self.cluster.boards.split_at(self.voters);
         (median(voters).expect("voters"), median(learners))
     }
 }

@@ -16,9 +16,13 @@ use domain::{
     rdata::A,
 };
 
-use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, nearby::ask, runner::{Scene, scenes}, site::{PATIENCE, Site}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![services_are_found_while_they_are_healthy];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    nearby::ask,
+    site::Site,
+};
+use crate::support::wait::TIMEOUT;
 
 const PORT: u16 = 8080;
 
@@ -28,7 +32,8 @@ struct Service(Arc<AtomicBool>, Option<thread::JoinHandle<()>>);
 impl Service {
     fn start(site: &Site, place: usize) -> Service {
         let ends = Arc::new(AtomicBool::new(false));
-        let listener = site.net.at_home(place, || TcpListener::bind(("0.0.0.0", PORT)).expect("a free port"));
+        let listener =
+            site.net().at_home(place, || TcpListener::bind(("0.0.0.0", PORT)).expect("a free port"));
         listener.set_nonblocking(true).expect("it is open");
         let until = ends.clone();
         let serving = thread::spawn(move || {
@@ -56,12 +61,12 @@ fn resolved(site: &Site, place: usize) -> Option<BTreeSet<Ipv4Addr>> {
     let mut query = MessageBuilder::new_vec().question();
     query.push((Name::vec_from_str("web.solder.internal").expect("a name"), Rtype::A)).expect("room");
     let query = query.finish();
-    site.net.at_home(place, || {
+    site.net().at_home(place, || {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
         socket.set_read_timeout(Some(Duration::from_secs(5))).expect("it has a length");
         socket.connect("127.0.0.1:8600").expect("it is here");
         let mut bytes = [0; 1500];
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let length = loop {
             // The port is closed until the board serves.
             if socket.send(&query).is_ok()
@@ -69,7 +74,7 @@ fn resolved(site: &Site, place: usize) -> Option<BTreeSet<Ipv4Addr>> {
             {
                 break length;
             }
-            assert!(Instant::now() < deadline, "no answer\n{}", site.last_words());
+            assert!(Instant::now() < deadline, "no answer\n{}", site.log_tails());
             thread::sleep(Duration::from_millis(50));
         };
         let answer = Message::from_slice(&bytes[..length]).expect("an answer");
@@ -89,11 +94,12 @@ fn until_found(site: &Site, place: usize, boards: &[usize], when: &str) -> Durat
         if found == wanted {
             return begun.elapsed();
         }
-        assert!(begun.elapsed() < PATIENCE, "{when}: {found:?}, not {wanted:?}\n{}", site.last_words());
+        assert!(begun.elapsed() < TIMEOUT, "{when}: {found:?}, not {wanted:?}\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(100));
     }
 }
 
+#[test]
 fn services_are_found_while_they_are_healthy() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
@@ -121,24 +127,24 @@ fn services_are_found_while_they_are_healthy() {
     site.boards[1].kill();
     until_found(&site, 2, &[0], "a board was killed");
     // Without the majority a board tries by itself what answers, and the leases of the others do not end.
-    site.net.unplug(0);
+    site.net().unplug(0);
     until_found(&site, 2, &[], "the majority is lost");
-    site.net.plug(0);
+    site.net().plug(0);
     until_found(&site, 2, &[0], "the majority is back");
 
     // A board that cannot publish a change yet goes on working.
-    site.net.unplug(0);
+    site.net().unplug(0);
     let removed = site.command(0, &["service", "rm", "web"]);
     assert_eq!(removed.status, 0, "{removed:?}");
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_secs(7) {
-        assert!(!site.members(0).is_empty(), "it does not answer\n{}", site.last_words());
+        assert!(!site.members(0).is_empty(), "it does not answer\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(100));
     }
-    site.net.plug(0);
+    site.net().plug(0);
     let begun = Instant::now();
     while resolved(&site, 2).is_some() {
-        assert!(begun.elapsed() < PATIENCE, "it is still there\n{}", site.last_words());
+        assert!(begun.elapsed() < TIMEOUT, "it is still there\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(100));
     }
 }

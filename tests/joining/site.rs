@@ -7,36 +7,42 @@ use std::{
     fs,
     io::Write as _,
     net::{Ipv4Addr, SocketAddr},
+    ops::{Deref, DerefMut},
     process::{Command, Stdio},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::support::{
-    client::{Client, Trouble, number},
+    client::{Client, Trouble},
+    cluster::{Cluster, STATUS_TIMEOUT, name},
     http::{Answer, Connection, Request},
-    net::Net,
     runner,
     server::Server,
+    wait::until,
 };
-
-/// Much longer than anything takes here that happens at all.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-
-/// The time in which a board answers if it can. A board that waits for others does not answer, and is asked again.
-const HASTE: Duration = Duration::from_millis(1500);
 
 const HERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 2379);
 
-/// The processes come first, so that they end before the network that they run in is removed.
+/// The service comes first, so that it ends before its network is removed.
 pub(crate) struct Site {
-    pub(crate) boards: Vec<Server>,
     service: Server,
-    pub(crate) net: Net,
-    pub(crate) scratch: TempDir,
+    cluster: Cluster,
+}
+
+impl Deref for Site {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl DerefMut for Site {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
 }
 
 /// The output and the exit status of a command.
@@ -47,15 +53,6 @@ pub(crate) struct Said {
     pub(crate) errors: String,
 }
 
-/// The status that a member reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Status {
-    pub(crate) cluster: u64,
-    pub(crate) id: u64,
-    pub(crate) leader: u64,
-    pub(crate) revision: i64,
-}
-
 impl Site {
     /// Boards that are switched off. If the machine does not support them, it says so and gives `None`.
     pub(crate) fn build(boards: usize) -> Option<Site> {
@@ -64,28 +61,8 @@ impl Site {
 
     /// The same with these host names.
     pub(crate) fn with_hosts(boards: usize, host: impl Fn(usize) -> String) -> Option<Site> {
-        let net = Net::lay(boards + 1)?;
-        let scratch = TempDir::new().expect("a temporary directory");
-        let machine = |place: usize, host: &str| {
-            net.name_hosts(place, "");
-            let home = scratch.path().join(place.to_string());
-            fs::create_dir(&home).expect("a directory");
-            let mut server = Server::bare(&home, net.runner_of_board(place, host), &[]);
-            // This machine's avahi is in another network, so the boards must not use it.
-            server.set_environment("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/nonexistent");
-            server
-        };
-        let service = machine(boards, "service");
-        let boards = (0..boards).map(|place| machine(place, &host(place))).collect();
-        Some(Site { boards, service, net, scratch })
-    }
-
-    pub(crate) fn all(&self) -> Vec<usize> {
-        (0..self.boards.len()).collect()
-    }
-
-    pub(crate) fn all_but(&self, place: usize) -> Vec<usize> {
-        self.all().into_iter().filter(|other| *other != place).collect()
+        let cluster = Cluster::of_hosts(&(0..boards).map(host).collect::<Vec<_>>(), 1)?;
+        Some(Site { service: cluster.machine(boards, "service"), cluster })
     }
 
     pub(crate) fn service_place(&self) -> usize {
@@ -96,13 +73,9 @@ impl Site {
     pub(crate) fn start_service(&mut self) {
         self.service.set_args(&["discovery", "serve"]);
         self.service.launch();
-        let deadline = Instant::now() + PATIENCE;
-        let healthy =
-            |site: &Site| site.get(site.service_place(), "/health").is_ok_and(|answer| answer.status == 200);
-        while !healthy(self) {
-            assert!(Instant::now() < deadline, "no service\n{}", self.service.log_tail());
-            thread::sleep(Duration::from_millis(20));
-        }
+        until("the discovery service is healthy", || {
+            self.get(self.service_place(), "/health").is_ok_and(|answer| answer.status == 200)
+        });
     }
 
     pub(crate) fn kill_service(&mut self) {
@@ -118,7 +91,7 @@ impl Site {
         let said = self.command(self.service_place(), &["discovery", "new", "--size", &size.to_string()]);
         assert_eq!(said.status, 0, "{said:?}");
         let url = said.output.trim().to_owned();
-        let host = self.net.address(self.service_place(), 2379);
+        let host = self.net().address(self.service_place(), 2379);
         assert!(url.starts_with(&format!("http://{host}/")), "boards do not reach the service by {url}");
         url
     }
@@ -134,8 +107,8 @@ impl Site {
     }
 
     pub(crate) fn get(&self, place: usize, path: &str) -> std::io::Result<Answer> {
-        let ask = || Connection::open_within(HERE, HASTE)?.call(&Request::get(path));
-        self.net.at_home(place, ask)
+        let ask = || Connection::open_within(HERE, STATUS_TIMEOUT)?.call(&Request::get(path));
+        self.net().at_home(place, ask)
     }
 
     /// Switches a board on, with these flags of `solder serve`.
@@ -149,16 +122,6 @@ impl Site {
     pub(crate) fn join(&mut self, place: usize, url: &str) {
         self.serve(place, &["--discovery", url]);
         self.wait_until_serving(place);
-    }
-
-    pub(crate) fn wait_until_serving(&mut self, place: usize) {
-        let deadline = Instant::now() + PATIENCE;
-        while !self.serves(place) {
-            let ended = self.boards[place].ended();
-            assert!(ended.is_none(), "{} ended: {ended:?}\n{}", name(place), self.boards[place].log_tail());
-            assert!(Instant::now() < deadline, "{} does not serve\n{}", name(place), self.last_words());
-            thread::sleep(Duration::from_millis(20));
-        }
     }
 
     /// Creates an invitation on this board, and gives its URL.
@@ -187,7 +150,7 @@ impl Site {
     }
 
     fn run(&self, place: usize, input: &str, program: &Command, arguments: &[&str]) -> Said {
-        let words = self.net.runner_of_board(place, &name(place));
+        let words = self.net().runner_of_board(place, &name(place));
         let mut command = Command::new(&words[0]);
         // One that never ends is a failed test, not one that hangs.
         command
@@ -212,7 +175,7 @@ impl Site {
 
     /// Makes a call to a board that may not answer.
     pub(crate) fn ask(&self, place: usize, path: &str, body: &Value) -> Result<Value, Trouble> {
-        self.client(place, HASTE, |client| client.call(path, body))
+        self.client(place, STATUS_TIMEOUT, |client| client.call(path, body))
     }
 
     pub(crate) fn client<T: Send>(
@@ -221,70 +184,13 @@ impl Site {
         patience: Duration,
         work: impl FnOnce(&mut Client) -> T + Send,
     ) -> T {
-        self.net.at_home(place, || work(&mut Client::new(HERE).patient_for(patience)))
-    }
-
-    pub(crate) fn status(&self, place: usize) -> Option<Status> {
-        let answer = self.ask(place, "/v3/maintenance/status", &json!({})).ok()?;
-        let header = &answer["header"];
-        Some(Status {
-            cluster: unsigned(&header["cluster_id"]),
-            id: unsigned(&header["member_id"]),
-            leader: unsigned(&answer["leader"]),
-            revision: number(&header["revision"]).unwrap_or(0),
-        })
-    }
-
-    /// The status of a board that serves, which may take a busy machine several attempts.
-    pub(crate) fn status_in_time(&self, place: usize) -> Status {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            if let Some(status) = self.status(place) {
-                return status;
-            }
-            assert!(Instant::now() < deadline, "{} does not answer\n{}", name(place), self.last_words());
-        }
-    }
-
-    /// True if the board answers a linearizable read.
-    pub(crate) fn serves(&self, place: usize) -> bool {
-        self.client(place, HASTE, |client| client.get(b"alive").is_ok())
+        self.net().at_home(place, || work(&mut Client::new(HERE).patient_for(patience)))
     }
 
     /// The members that this board knows. Empty if it does not answer.
     pub(crate) fn members(&self, place: usize) -> Vec<Value> {
         let answer = self.ask(place, "/v3/cluster/member/list", &json!({"linearizable": false}));
         answer.ok().and_then(|answer| answer["members"].as_array().cloned()).unwrap_or_default()
-    }
-
-    /// The place of the leader, according to these boards.
-    pub(crate) fn leader(&self, who: &[usize]) -> usize {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let statuses: Vec<(usize, Status)> =
-                who.iter().filter_map(|place| Some((*place, self.status(*place)?))).collect();
-            if let Some((place, _)) = statuses.iter().find(|(_, status)| status.id == status.leader) {
-                return *place;
-            }
-            assert!(Instant::now() < deadline, "there is no leader\n{}", self.last_words());
-            thread::sleep(Duration::from_millis(20));
-        }
-    }
-
-    /// Waits until the board's log contains these words.
-    pub(crate) fn wait_for_word(&self, place: usize, word: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        while !self.boards[place].log_text().contains(word) {
-            let words = self.boards[place].log_tail();
-            assert!(Instant::now() < deadline, "{} does not say {word:?}\n{words}", name(place));
-            thread::sleep(Duration::from_millis(10));
-        }
-    }
-
-    /// Deletes everything, as if the board got a new card: its identity is gone, too.
-    pub(crate) fn lose_disk(&mut self, place: usize) {
-        assert!(!self.boards[place].runs(), "{} runs", name(place));
-        fs::remove_dir_all(self.boards[place].data_dir()).expect("it had data");
     }
 
     /// Deletes the data but keeps the keys, as a person may do to repair a damaged store.
@@ -299,18 +205,4 @@ impl Site {
             }
         }
     }
-
-    pub(crate) fn last_words(&self) -> String {
-        let words = |place: usize| format!("{}: {}", name(place), self.boards[place].log_tail());
-        let all: Vec<String> = (0..self.boards.len()).map(words).collect();
-        format!("{}\nservice: {}\n{}", all.join("\n"), self.service.log_tail(), self.scratch.path().display())
-    }
-}
-
-pub(crate) fn name(place: usize) -> String {
-    format!("n{}", place + 1)
-}
-
-pub(crate) fn unsigned(value: &Value) -> u64 {
-    value.as_str().and_then(|text| text.parse().ok()).unwrap_or(0)
 }

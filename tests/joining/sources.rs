@@ -11,14 +11,15 @@ use std::{
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::{support::{
-        client::Trouble,
-        follower::Follower,
-        http::{Connection, Request},
-        net::loudly,
-    }, joining::{runner::{Scene, scenes}, scale::{Cluster, solder}, site::unsigned}};
-
-pub(crate) const SCENES: &[Scene] = scenes![watches_on_learners_outlive_their_sources];
+use super::scale::{Fleet, solder};
+use crate::support::cluster::Cluster;
+use crate::support::{
+    client::Trouble,
+    cluster::unsigned,
+    follower::Follower,
+    http::{Connection, Request},
+    skip::print_uncaptured,
+};
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
@@ -28,7 +29,7 @@ fn knob(name: &str, usual: usize) -> usize {
 
 /// Waits until the leader feeds no learner. Gives the places of the sources, each with the number of its learners.
 fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
-    cluster.members[3].client().until(PATIENCE, |client| {
+    cluster.boards[3].client().until(PATIENCE, |client| {
         let answer = client.call("/v3/cluster/positions", &json!({}))?;
         let place = |id| ids.iter().position(|known| *known == unsigned(id));
         let positions = answer["positions"].as_array().into_iter().flatten();
@@ -44,30 +45,31 @@ fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
     })
 }
 
+#[test]
 fn watches_on_learners_outlive_their_sources() {
-    let mut cluster = Cluster::found(3, false).grow(knob("LEARNERS", 4));
+    let mut cluster = Fleet::found(3, false).grow(knob("LEARNERS", 4)).cluster;
     let status = |place: usize| {
-        cluster.members[place]
+        cluster.boards[place]
             .client()
             .until(PATIENCE, |client| client.call("/v3/maintenance/status", &json!({})))
     };
     let ids: Vec<u64> =
-        (0..cluster.members.len()).map(|place| unsigned(&status(place)["header"]["member_id"])).collect();
+        (0..cluster.boards.len()).map(|place| unsigned(&status(place)["header"]["member_id"])).collect();
     sources(&cluster, &ids);
-    let learner = cluster.members[3].address();
+    let learner = cluster.boards[3].address();
     let list = solder(&["member", "list", "--positions", "--endpoints", &learner.to_string()]);
     assert_eq!(list.matches(", from m").count(), ids.len() - 1, "{list}");
     let metrics =
         Connection::open(learner).and_then(|mut connection| connection.call(&Request::get("/metrics")));
     assert!(metrics.expect("it serves").text().contains("\nsolder_source{source="));
     let mut watches: Vec<Follower> =
-        cluster.members.iter().map(|member| Follower::new(member.address(), b"k", 1)).collect();
+        cluster.boards.iter().map(|member| Follower::new(member.address(), b"k", 1)).collect();
     let (mut chance, mut events, mut longest) = (fastrand::Rng::with_seed(1), 0, [Duration::ZERO; 2]);
     for round in 0..knob("ROUNDS", 3) {
         let sources = sources(&cluster, &ids);
         assert!(sources.values().all(|count| *count <= 8), "{sources:?}");
         let victim = chance.choice(sources.into_keys()).expect("a source");
-        let voter = &cluster.members[(victim + 1) % 3];
+        let voter = &cluster.boards[(victim + 1) % 3];
         let (mut client, mut load, is_stopped) = (voter.client(), voter.client(), round % 3 == 2);
         // A put that fails may count or not: the watches are compared with each other.
         let load =
@@ -75,15 +77,15 @@ fn watches_on_learners_outlive_their_sources() {
         thread::sleep(Duration::from_millis(chance.u64(..100)));
         let begun = Instant::now();
         // A stopped process closes no connection, like a board without power.
-        cluster.members[victim].signal(if is_stopped { Signal::STOP } else { Signal::KILL });
+        cluster.boards[victim].signal(if is_stopped { Signal::STOP } else { Signal::KILL });
         let revision = client.until(PATIENCE, |client| client.put(b"k", b"after"));
         while watches.iter().enumerate().any(|(place, watch)| place != victim && watch.last() < revision) {
             assert!(begun.elapsed() < PATIENCE, "round {round}: a learner is not fed again");
             thread::sleep(Duration::from_millis(5));
         }
         longest[usize::from(is_stopped)] = longest[usize::from(is_stopped)].max(begun.elapsed());
-        cluster.members[victim].kill();
-        cluster.members[victim].start();
+        cluster.boards[victim].kill();
+        cluster.boards[victim].start();
         load.join().expect("no panic");
         let last = client.until(PATIENCE, |client| client.put(b"k", b"last"));
         let told: Vec<_> = watches.iter_mut().map(|watch| watch.reach(last)).collect();
@@ -92,7 +94,7 @@ fn watches_on_learners_outlive_their_sources() {
         events += told[0].len();
     }
     let [killed, stopped] = longest;
-    loudly(&format!(
+    print_uncaptured(&format!(
         "{events} events on each member; all were fed again within {killed:.2?} after a kill, {stopped:.2?} after a stop"
     ));
 }

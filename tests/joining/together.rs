@@ -5,13 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{support::net::loudly, joining::{invited::first_board, judge::{Book, is_one_cluster, voters_of}, runner::{Scene, scenes}, seeds, site::{Site, name}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    few_boards_form_a_cluster_under_faults,
-    many_boards_form_a_cluster_under_faults,
-    invited_boards_join_under_faults
-];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster, voters_of},
+    seeds,
+    site::Site,
+};
+use crate::support::{cluster::name, skip::print_uncaptured};
 
 /// A put that succeeds is answered within this time. A board that waits for others does not answer in time.
 const HASTE: Duration = Duration::from_millis(150);
@@ -108,7 +108,7 @@ impl Beginning {
         self.heal();
         let all = self.site.all();
         is_one_cluster(&self.site, &all, voters_of(all.len(), VOTERS_MAX), &self.book);
-        loudly(&format!(
+        print_uncaptured(&format!(
             "{} boards with a token of {}, {}: one cluster after {:?}, {} writes meanwhile",
             all.len(),
             self.size,
@@ -153,17 +153,17 @@ impl Beginning {
             Trouble::Cut | Trouble::CutOneWay => {
                 let (from, to) = (self.anybody(), self.anybody());
                 if from != to {
-                    self.site.net.cut(from, to);
+                    self.site.net().cut(from, to);
                     if matches!(trouble, Trouble::Cut) {
-                        self.site.net.cut(to, from);
+                        self.site.net().cut(to, from);
                     }
                 }
             }
             Trouble::Unplug => {
                 let place = self.anybody();
-                self.site.net.unplug(place);
+                self.site.net().unplug(place);
             }
-            Trouble::Mend => self.site.net.mend_all(),
+            Trouble::Mend => self.site.net().mend_all(),
             Trouble::KillService => self.site.kill_service(),
             Trouble::RestartService if !self.site.service_runs() => self.site.start_service(),
             Trouble::RestartService => {}
@@ -187,7 +187,7 @@ impl Beginning {
                 name(place),
                 members.len(),
                 self.size,
-                self.site.last_words()
+                self.site.log_tails()
             );
             self.book.insert(key, value);
         }
@@ -196,17 +196,12 @@ impl Beginning {
     fn assert_nobody_ended(&mut self) {
         for place in self.begun.clone() {
             let ended = if self.site.boards[place].runs() { self.site.boards[place].ended() } else { None };
-            assert!(
-                ended.is_none(),
-                "{} ended by itself: {ended:?}\n{}",
-                name(place),
-                self.site.last_words()
-            );
+            assert!(ended.is_none(), "{} ended by itself: {ended:?}\n{}", name(place), self.site.log_tails());
         }
     }
 
     fn heal(&mut self) {
-        self.site.net.mend_all();
+        self.site.net().mend_all();
         if !self.site.service_runs() {
             self.site.start_service();
         }
@@ -219,7 +214,7 @@ impl Beginning {
 fn built(boards: usize, rng: &mut fastrand::Rng) -> Option<Site> {
     let site = Site::build(boards)?;
     if rng.bool() {
-        (0..=boards).for_each(|place| site.net.route_by_default(place));
+        (0..=boards).for_each(|place| site.net().route_by_default(place));
     }
     Some(site)
 }
@@ -248,14 +243,17 @@ fn begin_together(boards: usize, seed: u64) {
     }
 }
 
+#[test]
 fn few_boards_form_a_cluster_under_faults() {
     by_chance("few_boards_form_a_cluster_under_faults", &[1, 2, 3, 4]);
 }
 
+#[test]
 fn many_boards_form_a_cluster_under_faults() {
     by_chance("many_boards_form_a_cluster_under_faults", &[5, 6, 9]);
 }
 
+#[test]
 fn invited_boards_join_under_faults() {
     for seed in seeds("invited_boards_join_under_faults", 1) {
         thread::scope(|scope| {

@@ -13,15 +13,13 @@ use solder::{
 };
 use tempfile::TempDir;
 
-use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster}, refused::{id_in, is_refused}, runner::{Scene, scenes}, site::{PATIENCE, Site}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    a_refused_board_does_not_use_up_the_invitation,
-    a_used_invitation_can_still_be_revoked,
-    a_newcomer_that_asks_again_is_the_same_member,
-    invalid_requests_of_a_newcomer_are_refused,
-    a_board_gets_its_old_name_again
-];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster},
+    refused::{id_in, is_refused},
+    site::Site,
+};
+use crate::support::wait::TIMEOUT;
 
 /// The invitation's line in the list, if there is one.
 fn listed(site: &Site, url: &str) -> Option<String> {
@@ -36,6 +34,7 @@ fn assert_listed(site: &Site, url: &str, words: &str) {
 }
 
 /// The board is refused because there is no room for another learner, or because its name is taken.
+#[test]
 fn a_refused_board_does_not_use_up_the_invitation() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
@@ -62,6 +61,7 @@ fn a_refused_board_does_not_use_up_the_invitation() {
 }
 
 /// An invitation that was used can still be revoked, and its count of uses is removed together with it.
+#[test]
 fn a_used_invitation_can_still_be_revoked() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
@@ -119,7 +119,7 @@ impl Newcomer {
             board: self.board.clone(),
             level: self.level,
         };
-        let joined = site.net.at_home(1, || {
+        let joined = site.net().at_home(1, || {
             let joiner = Joiner::new().expect("a thread");
             block_on(async {
                 let reached = joiner.reach(&self.host).await?;
@@ -136,12 +136,13 @@ fn rows(member_list: &MemberList) -> Vec<(NodeId, MemberRow)> {
 }
 
 /// A newcomer may ask any number of times, because answers can be lost. It remains one member, one use and one key.
+#[test]
 fn a_newcomer_that_asks_again_is_the_same_member() {
     let Some(mut site) = Site::build(2) else { return };
     first_board(&mut site, &[], &mut Book::new());
     let twice = site.invite(0, &["--uses=2"]);
     let scratch = TempDir::new().expect("a temporary directory");
-    let here = site.net.address(1, 2380).to_string();
+    let here = site.net().address(1, 2380).to_string();
     let newcomer = Newcomer::new(&scratch.path().join("one"), &twice, &here);
     let mut welcomed: Vec<(NodeId, String)> = Vec::new();
     for _ in 0..3 {
@@ -169,11 +170,12 @@ fn a_newcomer_that_asks_again_is_the_same_member() {
 }
 
 /// A newcomer has proved only that it knows the secret, so its request is checked before anything is stored.
+#[test]
 fn invalid_requests_of_a_newcomer_are_refused() {
     let Some(mut site) = Site::build(2) else { return };
     let url = first_board(&mut site, &[], &mut Book::new());
     let scratch = TempDir::new().expect("a temporary directory");
-    let good = Newcomer::new(&scratch.path().join("one"), &url, &site.net.address(1, 2380).to_string());
+    let good = Newcomer::new(&scratch.path().join("one"), &url, &site.net().address(1, 2380).to_string());
     let named = |name: &str, good: Newcomer| Newcomer { name: name.to_owned(), ..good };
     let at = |peer_url: &str, good: Newcomer| Newcomer { peer_url: peer_url.to_owned(), ..good };
     let again = || Newcomer::new(&scratch.path().join("one"), &url, "10.77.0.2:2380");
@@ -198,13 +200,14 @@ fn invalid_requests_of_a_newcomer_are_refused() {
 }
 
 /// A board gets its old name again if it has the same hardware, unless a member with this hardware still runs.
+#[test]
 fn a_board_gets_its_old_name_again() {
     let Some(mut site) = Site::build(3) else { return };
     let url = first_board(&mut site, &[], &mut Book::new());
     site.join(2, &url);
     let scratch = TempDir::new().expect("a temporary directory");
     let newcomer = |key: &str, port: u16, board: Bytes| {
-        let here = site.net.address(1, port).to_string();
+        let here = site.net().address(1, port).to_string();
         let plain = Newcomer::new(&scratch.path().join(key), &url, &here);
         Newcomer { name: "n3".to_owned(), board, ..plain }
     };
@@ -218,9 +221,9 @@ fn a_board_gets_its_old_name_again() {
     assert!(name == "n3-0002" && board.len() == 16, "{name} {board:?}");
     let (name, _) = name_of(newcomer("clone", 2390, board.clone()).asks(&site));
     assert!(name != "n3" && name.starts_with("n3-"), "two running boards have the name {name}");
-    site.boards[2].kill();
+    site.signal(2, rustix::process::Signal::KILL);
     // Repeat until the others have noticed that the board is gone.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for port in 2400.. {
         let (name, _) = name_of(newcomer(&port.to_string(), port, board.clone()).asks(&site));
         if name == "n3" {

@@ -7,13 +7,18 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{support::net::loudly, joining::{invited::{first_board, listed_with}, judge::{Book, is_one_cluster}, losses::is_voter, runner::{Scene, scenes}, site::{PATIENCE, Site, Status, unsigned}}};
-
-pub(crate) const SCENES: &[Scene] = scenes![
-    the_number_of_voters_is_limited,
-    a_later_board_becomes_a_voter_after_a_while,
-    a_learner_that_lags_behind_does_not_become_a_voter
-];
+use super::{
+    invited::{first_board, listed_with},
+    judge::{Book, is_one_cluster},
+    losses::is_voter,
+    site::Site,
+};
+use crate::support::{
+    cluster::{Status, unsigned},
+    server::scaled,
+    skip,
+    wait::TIMEOUT,
+};
 
 /// How long a board has to be a learner before it becomes a voter.
 const STEADY: Duration = Duration::from_secs(5);
@@ -40,13 +45,14 @@ fn stays(site: &Site, most: usize, time: Duration) {
 
 /// With `--voters=3`, three of five boards vote, even after the time when all could have become voters. The setting can be
 /// changed while the cluster serves.
+#[test]
 fn the_number_of_voters_is_limited() {
     let Some(mut site) = Site::build(5) else { return };
     let mut book = Book::new();
     let url = first_board(&mut site, &["--voters=3"], &mut book);
     (1..5).for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &book);
-    stays(&site, 3, STEADY + Duration::from_secs(2));
+    stays(&site, 3, scaled(STEADY) + Duration::from_secs(2));
     for (asked, vote) in [("4", 3), ("5", 5), ("2", 1)] {
         let said = site.command(0, &["cluster", "set", "--voters", asked]);
         assert_eq!(said.status, 0, "{said:?}");
@@ -56,6 +62,7 @@ fn the_number_of_voters_is_limited() {
 
 /// Boards that found a cluster become voters at once, because no client uses it yet. A board that joins later must first be
 /// present for a while: otherwise, each board that joins and leaves again could cost the cluster its majority.
+#[test]
 fn a_later_board_becomes_a_voter_after_a_while() {
     let Some(mut site) = Site::build(5) else { return };
     site.start_service();
@@ -67,11 +74,12 @@ fn a_later_board_becomes_a_voter_after_a_while() {
     [3, 4].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 5, &Book::new());
     let took = began.elapsed();
-    assert!(took >= STEADY, "they vote {took:?} after they were switched on");
+    assert!(took >= scaled(STEADY), "they vote {took:?} after they were switched on");
 }
 
 /// A learner that has not caught up does not become a voter, however long it has been present, and even if it has served before.
 /// A majority would have to wait for it.
+#[test]
 fn a_learner_that_lags_behind_does_not_become_a_voter() {
     let Some(mut site) = Site::build(3) else { return };
     let mut book = Book::new();
@@ -82,11 +90,11 @@ fn a_learner_that_lags_behind_does_not_become_a_voter() {
     for number in 0..30 {
         let value: Vec<u8> = (0..LARGE).map(|_| fastrand::u8(..)).collect();
         let key = format!("large/{number}");
-        let put = site.client(0, PATIENCE, |client| client.put(key.as_bytes(), &value));
+        let put = site.client(0, TIMEOUT, |client| client.put(key.as_bytes(), &value));
         revision = put.expect("it serves");
     }
-    if !site.net.narrow(0, "4mbit") {
-        loudly("SKIPPED: NOBODY CAUGHT UP OVER A SLOW WIRE: the kernel has no tbf");
+    if !site.net().narrow(0, "4mbit") {
+        skip::unsupported("the kernel has no tbf queueing discipline");
         return;
     }
     let said = site.command(0, &["cluster", "set", "--voters", "3"]);
@@ -100,15 +108,15 @@ fn a_learner_that_lags_behind_does_not_become_a_voter() {
         let (with_most, behind): (Vec<Status>, Vec<Status>) =
             there.into_iter().partition(|status| status.revision >= revision - UNDER_WAY);
         let is_early = behind.iter().any(|status| voting.contains(&status.id));
-        assert!(!is_early, "{voting:x?} vote, {behind:?} are behind {revision}\n{}", site.last_words());
+        assert!(!is_early, "{voting:x?} vote, {behind:?} are behind {revision}\n{}", site.log_tails());
         if with_most.len() == 3 {
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "they never catch up\n{}", site.last_words());
+        assert!(began.elapsed() < TIMEOUT, "they never catch up\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(50));
     }
     let took = began.elapsed();
-    assert!(took > STEADY, "{took:?} is too short to prove anything: the network was too fast");
-    site.net.mend_all();
+    assert!(took > scaled(STEADY), "{took:?} is too short to prove anything: the network was too fast");
+    site.net().mend_all();
     is_one_cluster(&site, &site.all(), 3, &book);
 }

@@ -5,17 +5,22 @@ use std::os::unix::net::UnixDatagram;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{joining::{invited::first_board, judge::{Book, is_one_cluster, voters_of}, runner::{Scene, scenes}, site::{PATIENCE, Site}, together::VOTERS_MAX}};
-
-pub(crate) const SCENES: &[Scene] = scenes![a_waiting_board_tells_clients_and_the_service_manager];
+use super::{
+    invited::first_board,
+    judge::{Book, is_one_cluster, voters_of},
+    site::Site,
+    together::VOTERS_MAX,
+};
+use crate::support::wait::TIMEOUT;
 
 /// The test acts as the service manager.
+#[test]
 fn a_waiting_board_tells_clients_and_the_service_manager() {
     let Some(mut site) = Site::build(2) else { return };
     let folder = TempDir::new().expect("a temporary directory");
     let path = folder.path().join("notify");
     let manager = UnixDatagram::bind(&path).expect("a socket");
-    manager.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    manager.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
     let hear = || {
         let mut buffer = [0; 4096];
         let bytes = manager.recv(&mut buffer).expect("it says something");

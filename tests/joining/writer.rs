@@ -10,7 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{support::client::Client, joining::{judge::Book, site::Site}};
+use super::{judge::Book, site::Site};
+use crate::support::client::Client;
 
 /// After this time without an answer, the client tries another board.
 const HASTE: Duration = Duration::from_secs(1);
@@ -49,7 +50,7 @@ impl Pause {
 
 /// Runs `happenings` while a client writes to these boards. Gives the acknowledged writes, and the pauses between them.
 pub(crate) fn meanwhile(site: &mut Site, who: &[usize], happenings: impl FnOnce(&mut Site)) -> (Book, Pause) {
-    let addresses: Vec<SocketAddr> = who.iter().map(|place| site.net.address(*place, 2379)).collect();
+    let addresses: Vec<SocketAddr> = who.iter().map(|place| site.net().address(*place, 2379)).collect();
     let (stop, record) = (AtomicBool::new(false), Mutex::new(Record::default()));
     thread::scope(|scope| {
         let _ending = Ending(&stop);

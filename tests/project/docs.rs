@@ -4,11 +4,15 @@
 use std::{
     collections::BTreeSet,
     fs,
-    io::{BufRead, BufReader, Write},
-    net::{TcpListener, TcpStream},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+};
+
+use crate::support::{
+    http::{Connection, Request},
+    server::free_address,
+    skip,
+    wait::until,
 };
 
 /// A store that was started as in README, in a directory of its own.
@@ -20,7 +24,7 @@ struct Store {
 
 impl Store {
     fn start(args: &[&str]) -> Store {
-        let port = free_port();
+        let port = free_address().port();
         let dir = tempfile::tempdir().expect("a directory");
         let child = Command::new(env!("CARGO_BIN_EXE_solder"))
             .args(args)
@@ -37,22 +41,13 @@ impl Store {
     }
 
     fn wait_until_ready(&mut self) {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while !self.is_ready() {
+        until("the server is ready", || {
             let ended = self.child.try_wait().expect("it can be asked");
             assert!(ended.is_none(), "the server ended: {ended:?}");
-            assert!(Instant::now() < deadline, "not ready after 30 s");
-            std::thread::sleep(Duration::from_millis(10));
-        }
-    }
-
-    fn is_ready(&self) -> bool {
-        let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) else { return false };
-        let asked = stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-        let mut line = String::new();
-        asked.is_ok()
-            && BufReader::new(stream).read_line(&mut line).is_ok()
-            && line.starts_with("HTTP/1.1 200")
+            let connection = Connection::open(([127, 0, 0, 1], self.port).into());
+            let answer = connection.and_then(|mut connection| connection.call(&Request::get("/readyz")));
+            answer.is_ok_and(|answer| answer.status == 200)
+        });
     }
 
     /// The output of a line in a second shell, with `solder` in its path.
@@ -80,10 +75,6 @@ impl Drop for Store {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port()
 }
 
 fn root() -> &'static Path {

@@ -3,14 +3,13 @@
 //! The map of imports between the folders of `src/`, and inside its largest ones, is a golden file, so that a new one is a line
 //! in a diff.
 
-#[path = "golden/mod.rs"]
-pub mod golden;
-
 use std::{
     collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
+
+use crate::support::golden;
 
 /// A folder and the layers in it, from the bottom up. Folders of one layer do not import each other.
 type Layers = (&'static str, &'static [&'static [&'static str]]);
@@ -87,8 +86,8 @@ fn the_map_of_imports() {
             lines += &format!("{} -> {}\n", path(layers, &from), path(layers, &to));
         }
     }
-    let advice = "a new import binds two folders for good: if it must be, UPDATE_GOLDENFILES=1 cargo test --test floors";
-    golden::check("tests/floors.golden", &lines, advice);
+    let advice = "a new import binds two folders for good: if it must be, UPDATE_GOLDENFILES=1 cargo test --test integration project::layers";
+    golden::check("tests/project/layers.golden", &lines, advice);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Runs simulated clusters with faults. A seed determines everything that happens.
 //!
 //! ```text
-//! cargo test --test simulation                                        a few hundred seeds, and all deliberate bugs
+//! cargo test --test simulation                                        a few thousand seeds, and all deliberate bugs
 //! SEED=17 cargo test --test simulation seeds                          one of them
 //! TRACE=1 SEED=17 cargo test --test simulation seeds -- --nocapture   prints everything that happens in it
 //! SEEDS=0..500000 cargo test --profile soak --test simulation seeds   about an hour
@@ -9,10 +9,12 @@
 
 extern crate solder_core as solder;
 
-#[path = "../seeds/mod.rs"]
+mod checker_tests;
+#[path = "../checkers/mod.rs"]
+pub mod checkers;
+#[path = "../support/seeds.rs"]
 pub mod seeds;
-#[path = "simulation/mod.rs"]
-mod simulation;
+mod simulator;
 
 use std::{
     env,
@@ -25,11 +27,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use simulation::{Failure, Report, knobs::Knobs};
+use simulator::{Failure, Report, knobs::Knobs};
 use solder::types::{Bug, Bugs};
 
 /// The seeds that run if the environment names no others.
-const SEEDS: Range<u64> = 0..1500;
+const SEEDS: Range<u64> = 0..2500;
 
 /// Each bug must be found within this number of seeds, in worlds that are hard on it (`Knobs::against`). The first seeds that
 /// found the bugs: 1 for AppliedTwice, ReadByEarlierRound and ReadFromPausedLeader, 2 BatchesShareBlock and MarksIgnored, 9
@@ -39,14 +41,14 @@ const SEEDS_FOR_A_BUG: u64 = 100;
 
 #[test]
 fn seeds() {
-    if let Some(total) = assert_all_pass("seeds", SEEDS, simulation::run) {
+    if let Some(total) = assert_all_pass("seeds", SEEDS, simulator::run) {
         assert_tried(&total);
     }
 }
 
 #[test]
 fn sources() {
-    if let Some(total) = assert_all_pass("sources", 0..500, simulation::run_with_sources) {
+    if let Some(total) = assert_all_pass("sources", 0..500, simulator::run_with_sources) {
         let Report { relayed, relayed_by_learners, returns, went_back, roles_changed, .. } = total;
         assert!(relayed > 20_000 && relayed_by_learners > 2_000 && returns > 1_000, "{total:?}");
         assert!(went_back > 50 && roles_changed > 100, "{total:?}");
@@ -57,7 +59,6 @@ type Run = fn(u64) -> Result<Report, Failure>;
 
 /// Gives the sum of the runs, unless the environment names other seeds than the usual ones.
 fn assert_all_pass(test: &str, usual: Range<u64>, run: Run) -> Option<Report> {
-    simulation::quiet_panics();
     let seeds = seeds::asked_for(usual.clone());
     let (total, failures) = run_all(seeds.clone(), run);
     for Failure { seed, reason } in &failures {
@@ -152,7 +153,7 @@ fn assert_tried(total: &Report) {
 #[test]
 fn a_seed_always_gives_the_same_run() {
     for seed in seeds::asked_for(SEEDS).take(12) {
-        let (first, second) = (simulation::run(seed), simulation::run(seed));
+        let (first, second) = (simulator::run(seed), simulator::run(seed));
         assert_eq!(format!("{first:?}"), format!("{second:?}"), "seed {seed}");
     }
 }
@@ -160,11 +161,10 @@ fn a_seed_always_gives_the_same_run() {
 /// The others go on without boards whose cards are full, and such a board keeps its last room.
 #[test]
 fn writes_go_on_while_a_majority_has_room() {
-    simulation::quiet_panics();
     for seed in 0..30 {
         let knobs = Knobs::of_full_cards([3, 5][seed as usize % 2]);
-        let report = simulation::run_with(seed, knobs, Bugs::default())
-            .unwrap_or_else(|failure| panic!("{failure:?}"));
+        let report =
+            simulator::run_with(seed, knobs, Bugs::default()).unwrap_or_else(|failure| panic!("{failure:?}"));
         let Report { silence, fed_full, cards_full, .. } = report;
         assert!(silence < 5_000_000 && fed_full == 0, "seed {seed}: {report:?}");
         assert!(cards_full > 0, "seed {seed}");
@@ -174,7 +174,6 @@ fn writes_go_on_while_a_majority_has_room() {
 /// Checks that the simulation can find bugs: each one that is put into the code on purpose must be found.
 #[test]
 fn bugs_are_found() {
-    simulation::quiet_panics();
     // BUG=ReadByEarlierRound limits the test to this bug.
     let asked = |bug: &Bug| env::var("BUG").map_or(true, |name| name == format!("{bug:?}"));
     let bugs: Vec<Bug> = Bug::ALL.into_iter().filter(asked).collect();
@@ -198,11 +197,10 @@ fn bugs_are_found() {
 /// `SEEDS=0..20000` prints a better estimate of the rate.
 #[test]
 fn ordinary_worlds_find_a_rare_bug() {
-    simulation::quiet_panics();
     let seeds = seeds::asked_for(0..1000);
     let (_, failures) =
-        run_all(seeds.clone(), |seed| simulation::run_ordinary(seed, Bugs::only(Bug::CommitUnmatched)));
-    let found = failures.iter().filter(|failure| simulation::run(failure.seed).is_ok()).count() as u64;
+        run_all(seeds.clone(), |seed| simulator::run_ordinary(seed, Bugs::only(Bug::CommitUnmatched)));
+    let found = failures.iter().filter(|failure| simulator::run(failure.seed).is_ok()).count() as u64;
     eprintln!(
         "{found} of the seeds {seeds:?} find the bug: {:?}",
         failures.iter().map(|one| one.seed).collect::<Vec<_>>()
@@ -212,7 +210,7 @@ fn ordinary_worlds_find_a_rare_bug() {
 
 fn is_found(bug: Bug) -> bool {
     let started = Instant::now();
-    let found = (0..SEEDS_FOR_A_BUG).find_map(|seed| simulation::run_with_bug(seed, bug).err());
+    let found = (0..SEEDS_FOR_A_BUG).find_map(|seed| simulator::run_with_bug(seed, bug).err());
     let Some(Failure { seed, reason }) = &found else {
         eprintln!("{bug:?}: not found ({:.1?})", started.elapsed());
         return false;
@@ -220,7 +218,7 @@ fn is_found(bug: Bug) -> bool {
     let first_line = reason.lines().next().unwrap_or_default();
     eprintln!("{bug:?}: seed {seed} ({:.1?}): {first_line:.160}", started.elapsed());
     // The same seed must succeed without the bug, so that the bug is the cause.
-    if let Err(failure) = simulation::run_without_bug(*seed, bug) {
+    if let Err(failure) = simulator::run_without_bug(*seed, bug) {
         eprintln!("{bug:?}: seed {seed} fails without it, too: {}", failure.reason);
         return false;
     }

@@ -1,20 +1,21 @@
 //! etcd's calls, over a connection that is kept open.
 
-use std::{
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-use super::http::{Answer, Connection, PATIENCE, Request};
+use super::{
+    http::{Answer, Connection, PATIENCE, Request},
+    net, wait,
+};
 
 /// A client. It connects when it has something to send, and connects again after a failure.
 pub struct Client {
     address: SocketAddr,
     connection: Option<Connection>,
     patience: Duration,
+    namespace: Option<PathBuf>,
 }
 
 /// Why there is no good answer to a call.
@@ -57,7 +58,12 @@ pub enum Cas {
 
 impl Client {
     pub fn new(address: SocketAddr) -> Client {
-        Client { address, connection: None, patience: PATIENCE }
+        Client { address, connection: None, patience: PATIENCE, namespace: None }
+    }
+
+    /// Makes the client connect from inside this network namespace.
+    pub fn in_namespace(self, namespace: Option<PathBuf>) -> Client {
+        Client { namespace, ..self }
     }
 
     /// Sets how long the client waits for an answer. After that, the result of the call is unknown.
@@ -92,7 +98,9 @@ impl Client {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
-                let opened = Connection::open_within(self.address, self.patience);
+                let open = || Connection::open_within(self.address, self.patience);
+                let opened =
+                    self.namespace.as_ref().map_or_else(open, |namespace| net::inside(namespace, open));
                 opened.map_err(|error| Trouble::Unsent(format!("{path}: {error}")))?
             }
         };
@@ -169,19 +177,13 @@ impl Client {
     }
 
     /// Repeats a call until there is a good answer, for at most `patience`.
+    #[track_caller]
     pub fn until<T>(
         &mut self,
         patience: Duration,
         mut ask: impl FnMut(&mut Client) -> Result<T, Trouble>,
     ) -> T {
-        let deadline = Instant::now() + patience;
-        loop {
-            match ask(self) {
-                Ok(answer) => return answer,
-                Err(trouble) => assert!(Instant::now() < deadline, "still after {patience:?}: {trouble:?}"),
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        wait::until_ok(patience, || ask(self))
     }
 }
 

@@ -1,13 +1,12 @@
-//! A cluster of several members on this machine, each in a process of its own.
+//! A cluster of real processes. Its members share the loopback interface, or each has a network namespace of its own.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     fs,
     net::SocketAddr,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use rustix::process::Signal;
@@ -15,258 +14,547 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{
-    client::{Client, Trouble},
+    certificates::certify,
+    client::{Client, number},
+    net::Net,
     server::{Server, binary, free_address},
+    wait::{TIMEOUT, until, until_ok},
 };
 
-/// An election takes a second or two. A slow machine or an emulator may need more.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// A member that can answer a status request does so within this time.
+pub const STATUS_TIMEOUT: Duration = Duration::from_millis(1500);
 
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+
+/// The servers come first, so that they end before their network and their directories are removed.
 pub struct Cluster {
-    members: Vec<Server>,
-    /// The places of the members that are stopped.
-    down: BTreeSet<usize>,
+    pub boards: Vec<Server>,
+    /// Flags that [`Cluster::configure`] gives to every member.
+    pub flags: Vec<String>,
+    names: Vec<String>,
     peers: Vec<String>,
-    scratch: TempDir,
     binary: PathBuf,
+    net: Option<Net>,
+    pub scratch: TempDir,
 }
 
+/// Selects a member by its position, counted from 0, or by its name.
+pub trait Member: Copy {
+    fn position(self, cluster: &Cluster) -> usize;
+}
+
+impl Member for usize {
+    fn position(self, _: &Cluster) -> usize {
+        self
+    }
+}
+
+impl Member for &str {
+    fn position(self, cluster: &Cluster) -> usize {
+        cluster.names.iter().position(|name| name == self).unwrap_or_else(|| panic!("no member {self}"))
+    }
+}
+
+impl<T: Member> Member for &T {
+    fn position(self, cluster: &Cluster) -> usize {
+        (*self).position(cluster)
+    }
+}
+
+/// What a member reports about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Status {
+    pub cluster: u64,
+    pub id: u64,
+    pub leader: u64,
+    pub term: i64,
+    pub revision: i64,
+    pub is_learner: bool,
+}
+
+/// Creating clusters.
 impl Cluster {
-    /// A cluster of `size` voters, once all of them serve.
+    fn empty(binary: PathBuf, net: Option<Net>) -> Cluster {
+        let scratch = TempDir::new().expect("a temporary directory");
+        let (boards, flags, names, peers) = Default::default();
+        Cluster { boards, flags, names, peers, binary, net, scratch }
+    }
+
+    /// Members with these names, which are not started yet.
+    pub fn named(names: &[&str]) -> Cluster {
+        let mut cluster = Cluster::empty(binary(), None);
+        for name in names {
+            cluster.add_board(name);
+        }
+        cluster
+    }
+
+    /// A running cluster of `size` voters, named `m0`, `m1` and so on.
     pub fn of(size: usize) -> Cluster {
         Cluster::of_binary(binary(), size)
     }
 
     pub fn of_binary(binary: PathBuf, size: usize) -> Cluster {
-        let scratch = TempDir::new().expect("a temporary directory");
-        let peers: Vec<String> = (0..size).map(|_| format!("http://{}", free_address())).collect();
-        let mut cluster = Cluster { members: Vec::new(), down: BTreeSet::new(), peers, scratch, binary };
-        let list = cluster.list();
-        for place in 0..size {
-            cluster.add_server(place, &[format!("--initial-cluster={list}")]);
+        let mut cluster = Cluster::empty(binary, None);
+        for position in 0..size {
+            cluster.add_board(&format!("m{position}"));
         }
-        for member in &mut cluster.members {
-            member.wait().unwrap_or_else(|why| panic!("{why}"));
-        }
-        cluster.leader();
-        cluster.wait_for_names(size);
-        cluster
+        cluster.bootstrap()
     }
 
-    /// A cluster of one member, started with these flags. Others may join it.
+    /// A running cluster of one member with these flags. Others may join it.
     pub fn of_one(flags: &[&str]) -> Cluster {
-        let scratch = TempDir::new().expect("a temporary directory");
-        let peers = vec![format!("http://{}", free_address())];
-        let mut cluster =
-            Cluster { members: Vec::new(), down: BTreeSet::new(), peers, scratch, binary: binary() };
-        let mut more = vec![format!("--initial-cluster={}", cluster.list())];
-        more.extend(flags.iter().map(|flag| flag.to_string()));
-        cluster.add_server(0, &more);
-        cluster.members[0].wait().unwrap_or_else(|why| panic!("{why}"));
+        let mut cluster = Cluster::named(&["m0"]);
+        cluster.configure(0, &[0], flags);
+        cluster.launch_all();
         cluster.leader();
         cluster
     }
 
-    pub fn size(&self) -> usize {
-        self.members.len()
+    /// Members `n1`, `n2` and so on in network namespaces, which are not started yet. `None` if the test must be skipped.
+    pub fn in_namespaces(size: usize) -> Option<Cluster> {
+        let mut cluster = Cluster::empty(binary(), Some(Net::lay(size)?));
+        for position in 0..size {
+            cluster.add_board(&name(position));
+        }
+        Some(cluster)
     }
 
-    /// Waits until every member knows the names of all. Solder's members publish their names once they serve, and etcd's serve
-    /// once they have published them. Every member must be asked, because each knows its own name before the others do.
-    fn wait_for_names(&self, size: usize) {
-        (0..size).for_each(|place| self.wait_for_names_at(place, size));
+    /// Like [`Cluster::in_namespaces`], but each board also has its own host name and gets no flags at all. Requests go to a board's
+    /// own loopback address, so they work while it is unplugged. The network has `extra` more machines for [`Cluster::machine`].
+    pub fn of_hosts(hosts: &[String], extra: usize) -> Option<Cluster> {
+        let mut cluster = Cluster::empty(binary(), Some(Net::lay(hosts.len() + extra)?));
+        cluster.names = (0..hosts.len()).map(name).collect();
+        cluster.boards =
+            hosts.iter().enumerate().map(|(position, host)| cluster.machine(position, host)).collect();
+        Some(cluster)
     }
 
-    fn wait_for_names_at(&self, place: usize, size: usize) {
-        self.client(place).until(PATIENCE, |client| {
-            let list = client.call("/v3/cluster/member/list", &json!({"linearizable": true}))?;
-            let members = list["members"].as_array().into_iter().flatten();
-            let named = members.filter(|member| member.get("name").is_some()).count();
-            if named == size { Ok(()) } else { Err(Trouble::Unsent(format!("{named} of {size} have names"))) }
-        });
+    /// A stopped server on the machine at this position of the network.
+    pub fn machine(&self, position: usize, host: &str) -> Server {
+        let net = self.net();
+        net.name_hosts(position, "");
+        let home = self.scratch.path().join(position.to_string());
+        fs::create_dir(&home).expect("a directory");
+        let mut server = Server::bare(&home, net.runner_of_board(position, host), net.namespace(position));
+        // This machine's avahi is in another network, so the boards must not use it.
+        server.set_environment("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/nonexistent");
+        server
     }
 
-    /// The value of `--initial-cluster`, such as `m0=http://..,m1=..`.
-    fn list(&self) -> String {
-        let named = self.peers.iter().enumerate().map(|(place, peer)| format!("m{place}={peer}"));
-        named.collect::<Vec<_>>().join(",")
+    /// Adds a stopped server with addresses of its own, and returns its position. The other members are not told.
+    pub fn add_board(&mut self, name: &str) -> usize {
+        let (position, home) = (self.boards.len(), self.scratch.path().join(name));
+        fs::create_dir(&home).expect("a directory");
+        let (peer, client, runner) = match &self.net {
+            Some(net) => {
+                (net.address(position, PEER_PORT), net.address(position, CLIENT_PORT), net.runner(position))
+            }
+            None => (free_address(), free_address(), Vec::new()),
+        };
+        self.names.push(name.to_owned());
+        self.peers.push(format!("http://{peer}"));
+        self.boards.push(Server::elsewhere(&home, client, runner, &[]).by(self.binary.clone()));
+        position
     }
 
-    fn add_server(&mut self, place: usize, more: &[String]) {
-        let home = self.home(place);
-        fs::create_dir_all(&home).expect("a directory");
-        let peer = &self.peers[place];
-        let mut args = vec![
-            format!("--name=m{place}"),
-            format!("--listen-peer-urls={peer}"),
-            format!("--initial-advertise-peer-urls={peer}"),
+    /// Makes the members use TLS between each other, with certificates of a new CA. Call it before [`Cluster::configure`].
+    pub fn use_tls(&mut self) {
+        self.peers.iter_mut().for_each(|url| *url = url.replace("http:", "https:"));
+        let dir = self.scratch.path().join(format!("authority{}", fastrand::u64(..)));
+        fs::create_dir(&dir).expect("a directory");
+        let mut hosts: Vec<String> =
+            self.addresses().iter().map(|address| address.ip().to_string()).collect();
+        hosts.dedup();
+        self.flags.retain(|flag| !flag.starts_with("--peer-"));
+        self.flags.extend(certify(&dir, hosts));
+    }
+
+    /// Starts all boards as one new cluster. Returns when every member knows the leader and the names of all members.
+    pub fn bootstrap(mut self) -> Cluster {
+        self.configure_all();
+        self.launch_all();
+        self.leader();
+        // Each member knows its own name before the others do, so all must be asked.
+        for member in self.all() {
+            until_ok(TIMEOUT, || {
+                let ids = self.member_ids(member);
+                if self.names.iter().all(|name| ids.contains_key(name)) { Ok(()) } else { Err(ids) }
+            });
+        }
+        self
+    }
+
+    /// The value of `--initial-cluster` for these members.
+    pub fn initial_cluster(&self, members: &[impl Member]) -> String {
+        let entry = |member| format!("{}={}", self.names[Member::position(member, self)], self.peer(member));
+        members.iter().map(entry).collect::<Vec<_>>().join(",")
+    }
+
+    /// Sets the flags of a member's next start: its name and addresses, this member list, and `more`.
+    pub fn configure(&mut self, member: impl Member, members: &[impl Member], more: &[&str]) {
+        let flags = [
+            format!("--name={}", self.names[member.position(self)]),
+            format!("--initial-advertise-peer-urls={}", self.peer(member)),
+            format!("--initial-cluster={}", self.initial_cluster(members)),
         ];
-        args.extend_from_slice(more);
-        let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        let mut server = Server::stopped(&home, &args).by(self.binary.clone());
-        server.launch();
-        self.members.push(server);
-    }
-
-    /// Adds a learner, starts it, and waits until it has caught up. Gives its place and its id.
-    pub fn join_learner(&mut self) -> (usize, u64) {
-        let (place, id) = self.launch_learner();
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let status = self.client(place).call("/v3/maintenance/status", &json!({}));
-            if status.is_ok_and(|status| status["isLearner"] == true && id_or_zero(&status["leader"]) != 0) {
-                return (place, id);
-            }
-            assert!(Instant::now() < deadline, "it does not join\n{}", self.members[place].log_tail());
-            thread::sleep(Duration::from_millis(50));
-        }
-    }
-
-    /// Adds and starts a learner, but does not wait for it.
-    pub fn launch_learner(&mut self) -> (usize, u64) {
-        self.launch_learner_on(None)
-    }
-
-    /// The same, with the learner's data on this disk.
-    pub fn launch_learner_on(&mut self, disk: Option<&Path>) -> (usize, u64) {
-        let place = self.members.len();
-        self.peers.push(format!("http://{}", free_address()));
-        let request = json!({"peerURLs": [self.peers[place]], "isLearner": true});
-        // The cluster refuses a new member in its first seconds, so the call is repeated.
-        let added = self.client(0).until(PATIENCE, |client| client.call("/v3/cluster/member/add", &request));
-        let id = id(&added["member"]["ID"]);
-        if let Some(disk) = disk {
-            fs::create_dir_all(self.home(place)).expect("a directory");
-            fs::create_dir(disk.join("data")).expect("the disk has none");
-            symlink(disk.join("data"), self.home(place).join("data")).expect("it has no data yet");
-        }
-        let list = self.list();
-        self.add_server(
-            place,
-            &[format!("--initial-cluster={list}"), "--initial-cluster-state=existing".to_owned()],
+        self.set_flags(
+            member,
+            &flags.iter().map(String::as_str).chain(more.iter().copied()).collect::<Vec<_>>(),
         );
-        (place, id)
     }
 
-    /// Sends a signal to a member, for example to suspend it or to let it go on.
-    pub fn signal(&self, place: usize, signal: Signal) {
-        self.members[place].signal(signal);
+    /// Configures all boards as the members of one new cluster.
+    pub fn configure_all(&mut self) {
+        let all = self.all();
+        all.iter().for_each(|member| self.configure(member, &all, &[]));
     }
 
-    pub fn kill(&mut self, place: usize) {
-        self.members[place].kill();
-        self.down.insert(place);
+    fn set_flags(&mut self, member: impl Member, flags: &[&str]) {
+        let own = [vec![format!("--listen-peer-urls={}", self.peer(member))], self.flags.clone()].concat();
+        let flags: Vec<&str> = own.iter().map(String::as_str).chain(flags.iter().copied()).collect();
+        self.server_mut(member).set_args(&flags);
     }
 
-    /// Stops a member in order: everything that it has applied is in its database afterwards.
-    pub fn stop(&mut self, place: usize) {
-        self.members[place].terminate();
-        self.down.insert(place);
+    /// Puts the data of a member that has not started yet on this disk.
+    pub fn keep_data_on(&self, member: impl Member, disk: &Path) {
+        fs::create_dir(disk.join("data")).expect("the disk is empty");
+        symlink(disk.join("data"), self.data_dir(member)).expect("the member has no data yet");
+    }
+}
+
+/// Starting and stopping members.
+impl Cluster {
+    /// Starts a member with its current flags, and does not wait for it.
+    pub fn start(&mut self, member: impl Member) {
+        self.server_mut(member).launch();
     }
 
-    /// The folder that holds the member's data directory.
-    pub fn home(&self, place: usize) -> PathBuf {
-        self.scratch.path().join(format!("m{place}"))
+    /// Starts a member with this member list. A process that it still has is killed first.
+    pub fn launch(&mut self, member: impl Member, members: &[impl Member], more: &[&str]) {
+        self.kill(member);
+        self.configure(member, members, more);
+        self.start(member);
     }
 
-    /// Waits for the member to end by itself. False if it still runs after `PATIENCE`.
-    pub fn ends(&mut self, place: usize) -> bool {
-        let deadline = Instant::now() + PATIENCE;
-        while self.members[place].ended().is_none() {
-            if Instant::now() >= deadline {
-                return false;
-            }
-            thread::sleep(Duration::from_millis(20));
+    /// Like [`Cluster::launch`], without a name or a member list.
+    pub fn launch_with(&mut self, member: impl Member, flags: &[&str]) {
+        self.kill(member);
+        self.set_flags(member, flags);
+        self.start(member);
+    }
+
+    /// Starts the members that do not run, and continues those that are suspended.
+    pub fn resume_all(&mut self) {
+        for board in &mut self.boards {
+            if board.runs() { board.signal(Signal::CONT) } else { board.launch() }
         }
-        self.down.insert(place);
-        true
     }
 
-    /// Stops a member with SIGTERM, as an operator does.
-    pub fn terminate(&mut self, place: usize) {
-        let status = self.members[place].terminate();
-        assert!(status.success(), "{status}\n{}", self.members[place].log_tail());
-        self.down.insert(place);
+    /// Like [`Cluster::resume_all`], and waits until all members are healthy.
+    pub fn launch_all(&mut self) {
+        self.resume_all();
+        self.boards.iter_mut().for_each(|board| board.wait().unwrap_or_else(|why| panic!("{why}")));
+    }
+
+    pub fn signal(&self, member: impl Member, signal: Signal) {
+        self.server(member).signal(signal);
+    }
+
+    pub fn kill(&mut self, member: impl Member) {
+        self.server_mut(member).kill();
+    }
+
+    /// Stops a member with SIGTERM. Everything that it has applied is in its database afterwards.
+    pub fn stop(&mut self, member: impl Member) {
+        self.server_mut(member).terminate();
+    }
+
+    /// Like [`Cluster::stop`], and checks the exit status.
+    pub fn terminate(&mut self, member: impl Member) {
+        let status = self.server_mut(member).terminate();
+        assert!(status.success(), "{status}\n{}", self.log_tail(member));
+    }
+
+    /// Waits until the member exits with an error, and returns the message.
+    pub fn exit_message(&mut self, member: impl Member) -> String {
+        let status = self.server_mut(member).wait_for_exit();
+        let last = self.log(member).lines().last().unwrap_or_default().to_owned();
+        assert_eq!(status.code(), Some(1), "{last}");
+        assert!(last.starts_with("solder: "), "{last}");
+        last
+    }
+
+    /// Deletes the whole data directory of a stopped member, as if it got a new SD card.
+    pub fn wipe(&self, member: impl Member) {
+        assert!(!self.server(member).runs(), "the member still runs");
+        fs::remove_dir_all(self.data_dir(member)).expect("it had data");
     }
 
     /// Sets an environment variable for the member's next process.
-    pub fn set_environment(&mut self, place: usize, name: &str, value: &str) {
-        self.members[place].set_environment(name, value);
+    pub fn set_environment(&mut self, member: impl Member, name: &str, value: &str) {
+        self.server_mut(member).set_environment(name, value);
     }
 
-    pub fn data_dir(&self, place: usize) -> PathBuf {
-        self.members[place].data_dir()
+    /// Adds `member` to the member list through the member `at`, and returns its id. A new cluster rejects that in its first seconds.
+    pub fn add(&self, at: impl Member, member: impl Member, is_learner: bool) -> u64 {
+        let request = json!({"peerURLs": [self.peer(member)], "isLearner": is_learner});
+        id(&self.call(at, "/v3/cluster/member/add", &request)["member"]["ID"])
     }
 
-    pub fn log_tail(&self, place: usize) -> String {
-        self.members[place].log_tail()
+    /// Adds and starts a learner, optionally with its data on this disk. Returns its position and its id.
+    pub fn launch_learner_on(&mut self, disk: Option<&Path>) -> (usize, u64) {
+        let learner = self.add_board(&format!("m{}", self.size()));
+        let id = self.add(0, learner, true);
+        disk.into_iter().for_each(|disk| self.keep_data_on(learner, disk));
+        self.launch(learner, &self.all(), &["--initial-cluster-state=existing"]);
+        (learner, id)
     }
 
-    /// Starts a member that was killed.
-    pub fn start(&mut self, place: usize) {
-        self.members[place].launch();
-        self.down.remove(&place);
+    /// Adds and starts a learner, and waits until it follows the leader.
+    pub fn join_learner(&mut self) -> (usize, u64) {
+        let (learner, id) = self.launch_learner_on(None);
+        until("the learner follows", || {
+            self.status(learner).is_some_and(|status| status.is_learner && status.leader != 0)
+        });
+        (learner, id)
+    }
+}
+
+/// Addresses, files and logs.
+impl Cluster {
+    pub fn size(&self) -> usize {
+        self.boards.len()
     }
 
-    pub fn server(&self, place: usize) -> &Server {
-        &self.members[place]
+    pub fn all(&self) -> Vec<usize> {
+        (0..self.size()).collect()
     }
 
-    pub fn address(&self, place: usize) -> SocketAddr {
-        self.members[place].address()
+    pub fn all_but(&self, member: usize) -> Vec<usize> {
+        (0..self.size()).filter(|other| *other != member).collect()
+    }
+
+    pub fn net(&self) -> &Net {
+        self.net.as_ref().expect("the members have network namespaces")
+    }
+
+    pub fn net_mut(&mut self) -> &mut Net {
+        self.net.as_mut().expect("the members have network namespaces")
+    }
+
+    pub fn server(&self, member: impl Member) -> &Server {
+        &self.boards[member.position(self)]
+    }
+
+    pub fn server_mut(&mut self, member: impl Member) -> &mut Server {
+        let position = member.position(self);
+        &mut self.boards[position]
+    }
+
+    pub fn address(&self, member: impl Member) -> SocketAddr {
+        self.server(member).address()
+    }
+
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.boards.iter().map(Server::address).collect()
+    }
+
+    pub fn addresses_but(&self, member: usize) -> Vec<SocketAddr> {
+        self.all_but(member).iter().map(|other| self.address(other)).collect()
     }
 
     /// The member's peer URL.
-    pub fn peer(&self, place: usize) -> &str {
-        &self.peers[place]
+    pub fn peer(&self, member: impl Member) -> &str {
+        &self.peers[member.position(self)]
     }
 
-    pub fn client(&self, place: usize) -> Client {
-        self.members[place].client()
+    /// The folder that holds the member's data directory and log.
+    pub fn home(&self, member: impl Member) -> PathBuf {
+        self.server(member).home().to_owned()
     }
 
-    pub fn id(&self, place: usize) -> u64 {
-        let status = self.client(place).call("/v3/maintenance/status", &json!({})).expect("a status");
-        id(&status["header"]["member_id"])
+    pub fn data_dir(&self, member: impl Member) -> PathBuf {
+        self.server(member).data_dir()
     }
 
-    /// The place of the leader, once all running members agree about it.
-    pub fn leader(&mut self) -> usize {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            if let Some(place) = self.agreed() {
-                return place;
-            }
-            assert!(Instant::now() < deadline, "no leader\n{}", self.members[0].log_tail());
-            thread::sleep(Duration::from_millis(20));
-        }
+    pub fn log(&self, member: impl Member) -> String {
+        self.server(member).log_text()
     }
 
-    fn agreed(&mut self) -> Option<usize> {
-        let running: Vec<usize> =
-            (0..self.members.len()).filter(|place| !self.down.contains(place)).collect();
-        let mut leaders = Vec::new();
-        for &place in &running {
-            let status = self.client(place).call("/v3/maintenance/status", &json!({})).ok()?;
-            leaders.push((id_or_zero(&status["header"]["member_id"]), id_or_zero(&status["leader"])));
-        }
-        let leader = leaders.first()?.1;
-        let is_agreed = leaders.iter().all(|(_, named)| *named == leader);
-        let place = leaders.iter().position(|(member, _)| *member == leader)?;
-        is_agreed.then_some(running[place])
+    pub fn log_tail(&self, member: impl Member) -> String {
+        self.server(member).log_tail()
+    }
+
+    /// The end of every member's log.
+    pub fn log_tails(&self) -> String {
+        let tails = self
+            .names
+            .iter()
+            .zip(&self.boards)
+            .map(|(name, board)| format!("{name}: {}\n", board.log_tail()));
+        tails.collect()
+    }
+}
+
+/// Requests. If a test fails, each server prints the end of its log.
+impl Cluster {
+    pub fn client(&self, member: impl Member) -> Client {
+        self.server(member).client()
+    }
+
+    /// Repeats a request until it succeeds.
+    pub fn call(&self, member: impl Member, path: &str, body: &Value) -> Value {
+        self.client(member).until(TIMEOUT, |client| client.call(path, body))
+    }
+
+    /// Repeats a put until it succeeds.
+    pub fn put(&self, member: impl Member, key: &str, value: &str) {
+        self.client(member).until(TIMEOUT, |client| client.put(key.as_bytes(), value.as_bytes()));
+    }
+
+    /// Repeats a linearizable read until it succeeds.
+    pub fn value(&self, member: impl Member, key: &str) -> Option<String> {
+        let rows = self.client(member).until(TIMEOUT, |client| client.get(key.as_bytes())).rows;
+        rows.first().map(|row| String::from_utf8_lossy(&row.value).into_owned())
+    }
+
+    /// Returns whether the member answers a linearizable read now.
+    pub fn serves(&self, member: impl Member) -> bool {
+        self.client(member).patient_for(STATUS_TIMEOUT).get(b"alive").is_ok()
+    }
+
+    /// Waits until the member answers a linearizable read. It has a leader then, and is up to date.
+    pub fn wait_until_serving(&mut self, member: impl Member) {
+        until_ok(TIMEOUT, || {
+            let exit = self.server_mut(member).ended();
+            assert!(exit.is_none(), "the member exited: {exit:?}\n{}", self.log_tail(member));
+            self.client(member).patient_for(STATUS_TIMEOUT).get(b"alive")
+        });
+    }
+
+    pub fn wait_for_log(&self, member: impl Member, text: &str) {
+        until(&format!("{} logs {text:?}", self.names[member.position(self)]), || {
+            self.log(member).contains(text)
+        });
+    }
+
+    /// `None` if the member does not run or does not answer.
+    pub fn status(&self, member: impl Member) -> Option<Status> {
+        let mut client =
+            self.server(member).runs().then(|| self.client(member).patient_for(STATUS_TIMEOUT))?;
+        let answer = client.call("/v3/maintenance/status", &json!({})).ok()?;
+        let header = &answer["header"];
+        Some(Status {
+            cluster: unsigned(&header["cluster_id"]),
+            id: unsigned(&header["member_id"]),
+            leader: unsigned(&answer["leader"]),
+            term: number(&answer["raftTerm"]).unwrap_or(0),
+            revision: number(&header["revision"]).unwrap_or(0),
+            is_learner: answer["isLearner"] == true,
+        })
+    }
+
+    /// The status of a member that runs. A busy machine may need several attempts.
+    pub fn status_in_time(&self, member: impl Member) -> Status {
+        until_ok(TIMEOUT, || self.status(member).ok_or("the member does not report its status"))
+    }
+
+    pub fn id(&self, member: impl Member) -> u64 {
+        self.status_in_time(member).id
+    }
+
+    /// The ids of all members by name, from a linearizable read. A member that has never served has an empty name.
+    pub fn member_ids(&self, at: impl Member) -> BTreeMap<String, u64> {
+        let answer = self.call(at, "/v3/cluster/member/list", &json!({"linearizable": true}));
+        let entry =
+            |member: &Value| (member["name"].as_str().unwrap_or_default().to_owned(), id(&member["ID"]));
+        answer["members"].as_array().expect("a member list").iter().map(entry).collect()
+    }
+
+    /// The leader, once all running members agree on it.
+    pub fn leader(&self) -> usize {
+        let agreed = || {
+            let running = self.all().into_iter().filter(|member| self.boards[*member].runs());
+            let statuses: Vec<_> =
+                running.map(|member| Some((member, self.status(member)?))).collect::<Option<_>>()?;
+            let (leader, own) = statuses.iter().find(|(_, status)| status.id == status.leader)?;
+            statuses.iter().all(|(_, status)| status.leader == own.id).then_some(*leader)
+        };
+        until_ok(TIMEOUT, || agreed().ok_or("the members do not agree on a leader"))
+    }
+
+    /// The member among these that calls itself the leader. If several do, the one with the newest term.
+    pub fn leader_among(&self, members: &[usize]) -> usize {
+        until_ok(TIMEOUT, || {
+            let statuses = members.iter().filter_map(|member| Some((*member, self.status(member)?)));
+            let newest = statuses
+                .filter(|(_, status)| status.id == status.leader)
+                .max_by_key(|(_, status)| status.term);
+            newest.map(|(leader, _)| leader).ok_or("there is no leader")
+        })
+    }
+
+    /// Like [`Cluster::leader`], for a cluster whose members may be cut off from each other.
+    pub fn newest_leader(&self) -> usize {
+        self.leader_among(&self.all())
     }
 
     /// The first member that is not the leader.
-    pub fn follower(&mut self) -> usize {
-        let leader = self.leader();
-        (0..self.members.len()).find(|place| *place != leader).expect("more than one")
+    pub fn follower(&self) -> usize {
+        self.all_but(self.leader())[0]
     }
+
+    /// Makes this member the leader.
+    pub fn lead(&self, member: usize) {
+        let request = json!({"targetID": self.id(member).to_string()});
+        until_ok(TIMEOUT, || match self.newest_leader() {
+            leader if leader == member => Ok(()),
+            leader => {
+                let mut client = self.client(leader).patient_for(Duration::from_secs(2));
+                Err(client.call("/v3/maintenance/transfer-leadership", &request))
+            }
+        });
+    }
+
+    /// Deactivates all alarms, and returns their number. The next check may raise them again.
+    pub fn disarm(&self) -> usize {
+        let leader = self.newest_leader();
+        let answer = self.call(leader, "/v3/maintenance/alarm", &json!({}));
+        let alarms = answer["alarms"].as_array().map_or(&[][..], Vec::as_slice);
+        for alarm in alarms {
+            let request =
+                json!({"action": "DEACTIVATE", "alarm": alarm["alarm"], "memberID": alarm["memberID"]});
+            self.call(leader, "/v3/maintenance/alarm", &request);
+        }
+        alarms.len()
+    }
+
+    /// Waits until all members have reached `revision`, and checks that their data at that revision is equal.
+    pub fn assert_equal_at(&self, revision: i64) {
+        let hash = |member: usize| {
+            let has_reached = || self.status(member).is_some_and(|status| status.revision >= revision);
+            until(&format!("{} reaches revision {revision}", self.names[member]), has_reached);
+            let request = json!({"revision": revision.to_string()});
+            let answer = self.client(member).call("/v3/maintenance/hashkv", &request).expect("a hash");
+            json!([answer["hash"], answer["compact_revision"]])
+        };
+        let hashes: Vec<Value> = self.all().into_iter().map(hash).collect();
+        assert!(hashes.iter().all(|hash| *hash == hashes[0]), "members differ at {revision}: {hashes:?}");
+    }
+}
+
+/// The name of the member at this position, in a cluster with network namespaces.
+pub fn name(position: usize) -> String {
+    format!("n{}", position + 1)
 }
 
 pub fn id(value: &Value) -> u64 {
     value.as_str().expect("an id in a string").parse().expect("a number")
 }
 
-fn id_or_zero(value: &Value) -> u64 {
+/// A number in a JSON string. etcd leaves out fields that are zero.
+pub fn unsigned(value: &Value) -> u64 {
     value.as_str().and_then(|text| text.parse().ok()).unwrap_or(0)
 }

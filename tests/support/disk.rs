@@ -9,7 +9,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use super::net::loudly;
+use super::skip;
 
 pub struct SmallDisk {
     place: TempDir,
@@ -20,6 +20,7 @@ pub struct SmallDisk {
 impl SmallDisk {
     /// Mounts a disk of this size. If that is not possible, it says so and gives `None`.
     pub fn mount(bytes: u64) -> Option<SmallDisk> {
+        skip::require_root("to mount a file system").then_some(())?;
         let place = TempDir::new().expect("a temporary directory");
         let size = format!("size={bytes}");
         let mount =
@@ -27,12 +28,14 @@ impl SmallDisk {
         if mount.is_ok_and(|output| output.status.success()) {
             return Some(SmallDisk { place, _image: None });
         }
-        loudly("SKIPPED: a small file system can be mounted by root only");
+        skip::unsupported("the kernel does not allow mounting a tmpfs");
         None
     }
 
     /// Mounts a disk with btrfs, which writes changed blocks to a new place, so that a change needs free space, too.
     pub fn copying_on_write(bytes: u64) -> Option<SmallDisk> {
+        (skip::require_root("to mount a file system") && skip::require_programs(&["mkfs.btrfs"]))
+            .then_some(())?;
         let (place, image) = (TempDir::new().ok()?, TempDir::new().ok()?);
         let path = image.path().join("btrfs");
         File::create(&path).and_then(|file| file.set_len(bytes)).expect("a sparse file");
@@ -42,7 +45,7 @@ impl SmallDisk {
         {
             return Some(SmallDisk { place, _image: Some(image) });
         }
-        loudly("SKIPPED: btrfs needs root, mkfs.btrfs (btrfs-progs) and a kernel that knows it");
+        skip::unsupported("the kernel cannot mount btrfs on a loop device");
         None
     }
 

@@ -3,7 +3,6 @@
 use std::{env, fs, path::Path};
 
 /// Compares the output with what a released version wrote, which never changes.
-#[allow(dead_code)]
 pub fn released(path: impl AsRef<Path>, actual: &str, advice: &str) {
     compare(&Path::new(env!("CARGO_MANIFEST_DIR")).join(path), actual, advice);
 }

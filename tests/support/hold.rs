@@ -3,11 +3,10 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use super::server::Server;
+use super::{server::Server, wait::until_ok};
 
 /// Far more than it takes, on any machine.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -33,11 +32,7 @@ impl Hold {
 
     /// Waits until it is there. It stays until it is killed, or the hold ends.
     pub fn wait(&self) {
-        let deadline = Instant::now() + PATIENCE;
-        while fs::remove_file(&self.reached).is_err() {
-            assert!(Instant::now() < deadline, "the server never came to {}", self.file.display());
-            thread::sleep(Duration::from_millis(2));
-        }
+        until_ok(PATIENCE, || fs::remove_file(&self.reached));
     }
 }
 

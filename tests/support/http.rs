@@ -7,6 +7,7 @@ use std::{
 };
 
 use rustix::net::{self, AddressFamily, SocketType, sockopt::set_socket_recv_buffer_size};
+use serde_json::Value;
 
 /// Longer than any answer takes, except for one that is meant to wait.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -22,6 +23,8 @@ pub struct Answer {
     /// In order, with names in lower case.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
+    /// The sizes of the chunks, if the body was chunked.
+    pub chunks: Vec<usize>,
 }
 
 /// A request. A POST with `body: None` has an empty body.
@@ -82,11 +85,11 @@ impl Connection {
     }
 
     pub fn call(&mut self, request: &Request<'_>) -> io::Result<Answer> {
-        self.send(request)?;
-        self.receive(request.method == "HEAD")
+        self.write_request(request)?;
+        self.read_response(request.method == "HEAD")
     }
 
-    pub fn send(&mut self, request: &Request<'_>) -> io::Result<()> {
+    pub fn write_request(&mut self, request: &Request<'_>) -> io::Result<()> {
         let address = self.socket().peer_addr()?;
         let mut bytes =
             format!("{} {} HTTP/1.1\r\nHost: {address}\r\n", request.method, request.path).into_bytes();
@@ -106,9 +109,9 @@ impl Connection {
     }
 
     /// Receives the whole answer to the last request. `bodiless`: the request was a HEAD.
-    pub fn receive(&mut self, bodiless: bool) -> io::Result<Answer> {
-        let (status, headers) = self.head()?;
-        let mut answer = Answer { status, headers, body: Vec::new() };
+    pub fn read_response(&mut self, bodiless: bool) -> io::Result<Answer> {
+        let (status, headers) = self.read_head()?;
+        let mut answer = Answer { status, headers, body: Vec::new(), chunks: Vec::new() };
         let empty = bodiless || status == 204 || status == 304;
         match answer.framing()? {
             _ if empty => (),
@@ -117,7 +120,8 @@ impl Connection {
                 self.reader.read_exact(&mut answer.body)?;
             }
             Framing::Chunked => {
-                while let Some(chunk) = self.chunk()? {
+                while let Some(chunk) = self.read_chunk()? {
+                    answer.chunks.push(chunk.len());
                     answer.body.extend_from_slice(&chunk);
                 }
             }
@@ -129,7 +133,7 @@ impl Connection {
     }
 
     /// Receives the status and the headers. It skips those of a `100 Continue`.
-    pub fn head(&mut self) -> io::Result<(u16, Vec<(String, String)>)> {
+    pub fn read_head(&mut self) -> io::Result<(u16, Vec<(String, String)>)> {
         loop {
             let first = self.line()?;
             let status = first.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)?.parse().ok());
@@ -151,7 +155,7 @@ impl Connection {
     }
 
     /// Receives the next chunk. `None` after the last one.
-    pub fn chunk(&mut self) -> io::Result<Option<Vec<u8>>> {
+    pub fn read_chunk(&mut self) -> io::Result<Option<Vec<u8>>> {
         let line = self.line()?;
         let size = line.split(';').next().unwrap_or_default().trim();
         let size =
@@ -179,6 +183,129 @@ impl Connection {
     }
 }
 
+/// For tests of the protocol itself, which expect the server to be there. These methods panic on any I/O error.
+impl Connection {
+    /// Sends a request with exactly these headers, besides `Host` and `Content-Length`.
+    pub fn request(&mut self, method: &str, path: &str, headers: &[&str], body: &[u8]) {
+        let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
+        let length = body.len();
+        self.write(
+            format!(
+                "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {length}\r\n\r\n"
+            )
+            .as_bytes(),
+        );
+        // A server that rejects a large body does not wait for all of it.
+        let _ = self.socket().write_all(body);
+    }
+
+    pub fn send(&mut self, method: &str, path: &str, headers: &[&str], body: &[u8]) -> Answer {
+        self.request(method, path, headers, body);
+        self.read_response(method == "HEAD").expect("a response")
+    }
+
+    /// The response to an earlier request.
+    pub fn receive(&mut self) -> Answer {
+        self.read_response(false).expect("a response")
+    }
+
+    pub fn head(&mut self) -> (u16, Vec<(String, String)>) {
+        self.read_head().expect("a status and headers")
+    }
+
+    pub fn chunk(&mut self) -> Option<Vec<u8>> {
+        self.read_chunk().expect("a chunk")
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) {
+        self.socket().write_all(bytes).expect("the server reads");
+    }
+
+    /// A message of a stream that may have several chunks: its line, and the number of chunks.
+    pub fn long_message(&mut self) -> (Value, usize) {
+        let (mut line, mut chunks) = (Vec::new(), 0);
+        while line.last() != Some(&b'\n') {
+            line.extend(self.chunk().expect("the stream goes on"));
+            chunks += 1;
+        }
+        assert_eq!(line.iter().position(|&byte| byte == b'\n'), Some(line.len() - 1), "one line a message");
+        (serde_json::from_slice(&line).unwrap(), chunks)
+    }
+
+    /// A message of a stream: one chunk with one line.
+    pub fn message(&mut self) -> Value {
+        let chunk = self.chunk().expect("the stream goes on");
+        assert_eq!(chunk.iter().position(|&byte| byte == b'\n'), Some(chunk.len() - 1), "one line a chunk");
+        serde_json::from_slice(&chunk).unwrap()
+    }
+
+    /// Tells whether the connection has ended without the end of a chunked answer, or another chunk.
+    pub fn is_over(&mut self) -> bool {
+        matches!(self.reader.fill_buf(), Ok([]))
+    }
+
+    /// Tells whether nothing arrives for a while.
+    pub fn is_quiet(&mut self) -> bool {
+        assert!(self.reader.buffer().is_empty());
+        let socket = self.reader.get_mut();
+        socket.set_read_timeout(Some(Duration::from_millis(150))).unwrap();
+        let quiet = socket.peek(&mut [0]).is_err();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        quiet
+    }
+
+    pub fn read_exact(&mut self, bytes: &mut [u8]) {
+        self.reader.read_exact(bytes).expect("the server sends more");
+    }
+
+    /// Reads exactly this many bytes.
+    pub fn read(&mut self, bytes: usize) -> Vec<u8> {
+        let mut answer = vec![0; bytes];
+        self.read_exact(&mut answer);
+        answer
+    }
+
+    /// Reads up to and including `end`.
+    pub fn read_to(&mut self, end: &str) -> String {
+        let mut answer = String::new();
+        while !answer.ends_with(end) {
+            let byte = self.read(1)[0];
+            answer.push(char::from(byte));
+        }
+        answer
+    }
+
+    /// Reads an answer with a Content-Length, head and body.
+    pub fn answer(&mut self) -> String {
+        let head = self.read_to("\r\n\r\n");
+        let length =
+            raw_header(&head, "Content-Length").map_or(0, |length| length.parse().expect("a number"));
+        head + &String::from_utf8_lossy(&self.read(length))
+    }
+
+    /// Reads to the end of the connection. A reset counts as an end.
+    pub fn rest(&mut self) -> String {
+        let mut answer = Vec::new();
+        let mut piece = [0; 4096];
+        loop {
+            match self.reader.read(&mut piece) {
+                Ok(0) => break,
+                Ok(bytes) => answer.extend_from_slice(&piece[..bytes]),
+                Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => break,
+                Err(error) => panic!("{error} after {:?}", String::from_utf8_lossy(&answer)),
+            }
+        }
+        String::from_utf8_lossy(&answer).into_owned()
+    }
+}
+
+/// The value of a header in the text of a response.
+pub fn raw_header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
+    head.lines()
+        .find_map(|line| line.split_once(": ").filter(|(found, _)| *found == name))
+        .map(|(_, value)| value)
+}
+
 enum Framing {
     Length(usize),
     Chunked,
@@ -190,8 +317,8 @@ impl Answer {
         header(&self.headers, name)
     }
 
-    pub fn text(&self) -> String {
-        String::from_utf8_lossy(&self.body).into_owned()
+    pub fn text(&self) -> &str {
+        std::str::from_utf8(&self.body).unwrap_or("<not UTF-8>")
     }
 
     fn framing(&self) -> io::Result<Framing> {
@@ -235,8 +362,8 @@ pub struct Stream {
 impl Stream {
     /// Sends the request and waits for the head of the answer. etcd sends the head only with the first message.
     pub fn open(mut connection: Connection, request: &Request<'_>) -> io::Result<Stream> {
-        connection.send(request)?;
-        let (status, headers) = connection.head()?;
+        connection.write_request(request)?;
+        let (status, headers) = connection.read_head()?;
         let chunked = matches!(framing(&headers)?, Framing::Chunked);
         let mut stream =
             Stream { connection, status, chunked, rest: Vec::new(), ended: false, chunks: 0, messages: 0 };
@@ -282,7 +409,7 @@ impl Stream {
 
     fn more(&mut self) -> io::Result<()> {
         if self.chunked {
-            match self.connection.chunk()? {
+            match self.connection.read_chunk()? {
                 Some(chunk) => {
                     self.chunks += 1;
                     self.rest.extend_from_slice(&chunk);

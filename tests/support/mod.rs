@@ -17,9 +17,12 @@ pub mod client;
 pub mod cluster;
 pub mod disk;
 pub mod follower;
+pub mod golden;
 pub mod hold;
 pub mod http;
 pub mod net;
-#[path = "../runner/mod.rs"]
 pub mod runner;
+pub mod seeds;
 pub mod server;
+pub mod skip;
+pub mod wait;

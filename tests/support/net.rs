@@ -31,6 +31,9 @@ use rustix::{
     thread::{LinkNameSpaceType, move_into_link_name_space},
 };
 
+use super::skip;
+
+const NETNS: &str = "/run/netns";
 const HUB: &str = "hub";
 const NOBODY: &str = "02:00:00:00:ff:ff";
 const PREFIX: &str = "solder";
@@ -52,6 +55,11 @@ impl Net {
     /// that is not possible on this machine, it says so and gives `None`.
     pub fn lay(members: usize) -> Option<Net> {
         static LAID: AtomicU32 = AtomicU32::new(0);
+        if !skip::require_root("for network namespaces")
+            || !skip::require_programs(&["ip", "nsenter", "unshare"])
+        {
+            return None;
+        }
         remove_orphans();
         let number = LAID.fetch_add(1, Ordering::Relaxed);
         let net = Net {
@@ -59,10 +67,10 @@ impl Net {
             addresses: (0..members).map(|member| first_address(member).into()).collect(),
         };
         if let Err(why) = net.build() {
-            loudly(&format!("SKIPPED: NO CLUSTER WAS TESTED: network namespaces cannot be made: {why}"));
+            skip::unsupported(&format!("the kernel provides no network namespaces: {why}"));
             return None;
         }
-        enter(&net.space(HUB));
+        enter(&Path::new(NETNS).join(net.space(HUB)));
         Some(net)
     }
 
@@ -184,19 +192,17 @@ impl Net {
 
     /// Runs a function in the member's network namespace, in a thread of its own.
     pub fn at_home<T: Send>(&self, member: usize, work: impl FnOnce() -> T + Send) -> T {
-        let space = self.space_of(member);
-        let work = move || {
-            enter(&space);
-            work()
-        };
-        thread::scope(|scope| {
-            scope.spawn(work).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })
+        inside(&self.namespace(member), work)
+    }
+
+    /// The file of the member's network namespace.
+    pub fn namespace(&self, member: usize) -> PathBuf {
+        Path::new(NETNS).join(self.space_of(member))
     }
 
     /// The words to put before a command to run it in the member's network namespace.
     pub fn runner(&self, member: usize) -> Vec<String> {
-        vec!["nsenter".to_owned(), format!("--net=/run/netns/{}", self.space_of(member))]
+        vec!["nsenter".to_owned(), format!("--net={}", self.namespace(member).display())]
     }
 
     /// From now on, whatever `from` sends to `to` is lost.
@@ -306,7 +312,7 @@ fn kill_all(space: &str) {
 }
 
 fn remove_all(which: impl Fn(&str) -> bool) {
-    for entry in fs::read_dir("/run/netns").into_iter().flatten().flatten() {
+    for entry in fs::read_dir(NETNS).into_iter().flatten().flatten() {
         let name = entry.file_name().into_string().unwrap_or_default();
         if which(&name) {
             // Another test may be removing it at the same time.
@@ -316,16 +322,20 @@ fn remove_all(which: impl Fn(&str) -> bool) {
     }
 }
 
-/// Moves this thread to the namespace, together with all threads and processes that it starts later.
-fn enter(space: &str) {
-    let space = File::open(Path::new("/run/netns").join(space)).expect("it was made");
-    move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network))
-        .expect("the namespace can be entered");
+/// Runs a function in a network namespace, in a thread of its own. A socket stays in the namespace in which it was created.
+pub fn inside<T: Send>(namespace: &Path, work: impl FnOnce() -> T + Send) -> T {
+    let work = move || {
+        enter(namespace);
+        work()
+    };
+    thread::scope(|scope| scope.spawn(work).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
 }
 
-/// Prints a line even if the test passes. The test harness shows the usual output only for tests that fail.
-pub fn loudly(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+/// Moves this thread to the namespace, together with all threads and processes that it starts later.
+fn enter(namespace: &Path) {
+    let namespace = File::open(namespace).expect("it was made");
+    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
+        .expect("the namespace can be entered");
 }
 
 fn wire(member: usize) -> String {

@@ -1,10 +1,10 @@
 //! Runs programs that were built for the target of the tests, which may differ from this machine.
 
-use std::{env, ffi::OsStr, process::Command};
+use std::{env, ffi::OsStr, process::Command, thread};
 
 /// The program, with `SOLDER_RUNNER` before it: `SOLDER_RUNNER="qemu-arm-static -L /usr/arm-linux-gnueabihf"`. (Cargo has such a
 /// setting for the tests themselves, but the tests cannot read it.)
-pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
+pub fn command(program: impl AsRef<OsStr>) -> Command {
     let runner = env::var("SOLDER_RUNNER").unwrap_or_default();
     let mut words = runner.split_whitespace();
     match words.next() {
@@ -15,4 +15,23 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
             command
         }
     }
+}
+
+/// For tests that change or measure their whole process. Runs the calling test again in a process of its own, and returns true only
+/// in that process.
+pub fn in_own_process() -> bool {
+    const MARKER: &str = "SOLDER_TEST_IS_ISOLATED";
+    if env::var_os(MARKER).is_some() {
+        return true;
+    }
+    let mut test = command(env::current_exe().expect("this program"));
+    test.args(["--exact", thread::current().name().expect("the name of the test")]).env(MARKER, "1");
+    let output = test.output().expect("this program starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && text.contains(" 1 passed;"),
+        "{text}{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    false
 }

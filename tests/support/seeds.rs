@@ -2,7 +2,7 @@
 
 use std::{env, ops::Range};
 
-pub(crate) fn asked_for(usual: Range<u64>) -> Range<u64> {
+pub fn asked_for(usual: Range<u64>) -> Range<u64> {
     let number = |text: &str| text.trim().parse::<u64>().expect("SEED is a number, SEEDS is a..b");
     match (env::var("SEED"), env::var("SEEDS")) {
         (Ok(seed), _) => number(&seed)..number(&seed) + 1,

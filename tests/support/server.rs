@@ -7,7 +7,7 @@ use std::{
     process::{Child, Command, ExitStatus, Stdio},
     sync::atomic::{AtomicU16, Ordering},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -16,14 +16,21 @@ use tempfile::TempDir;
 use super::{
     client::Client,
     http::{Connection, Request},
-    runner,
+    runner, skip,
+    wait::{TIMEOUT, until_ok},
 };
 
 /// A start takes well under a second; a slow machine, an emulator and a long log may need more.
 const START_MAX: Duration = Duration::from_secs(180);
 
-/// Behind it a stop is not clean.
-const STOP_MAX: Duration = Duration::from_secs(60);
+/// Servers divide their long waits by this factor: see `solder::types::scaled`. `tests/cluster/real_time.rs` tests the real durations.
+pub const SPEEDUP: u32 = 3;
+const SPEEDUP_VARIABLE: &str = "SOLDER_TEST_SPEEDUP";
+
+/// How long one of those waits takes. Only the binary that Cargo builds for the tests can shorten it.
+pub fn scaled(wait: Duration) -> Duration {
+    if std::env::var_os("SOLDER_UNDER_TEST").is_some() { wait } else { wait / SPEEDUP }
+}
 
 pub struct Server {
     binary: PathBuf,
@@ -34,8 +41,8 @@ pub struct Server {
     environment: Vec<(String, String)>,
     /// The words before the command, if it runs in another network namespace or on another board.
     runner: Vec<String>,
-    /// True if `args` are all the arguments, apart from the data directory.
-    is_bare: bool,
+    /// Set if `args` are all the arguments, apart from the data directory. Clients then connect from inside this network namespace.
+    namespace: Option<PathBuf>,
     /// Removed together with the server.
     _scratch: Option<TempDir>,
 }
@@ -51,6 +58,14 @@ pub fn binary() -> PathBuf {
 /// True if the tests run against etcd, which proves the tests themselves.
 pub fn is_etcd() -> bool {
     is_etcds(&binary())
+}
+
+/// Returns whether the tests run against etcd, and reports the test as skipped if so.
+pub fn skip_on_etcd() -> bool {
+    if is_etcd() {
+        skip::unsupported("this test is for Solder only");
+    }
+    is_etcd()
 }
 
 fn is_etcds(binary: &Path) -> bool {
@@ -91,19 +106,17 @@ impl Server {
             address,
             home: home.to_owned(),
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-            environment: Vec::new(),
+            environment: vec![(SPEEDUP_VARIABLE.to_owned(), SPEEDUP.to_string())],
             runner,
-            is_bare: false,
+            namespace: None,
             _scratch: None,
         }
     }
 
-    /// A server that gets only `args`, which begin with the command, and the data directory. Only `runner` determines where it
-    /// runs.
-    pub fn bare(home: &Path, runner: Vec<String>, args: &[&str]) -> Server {
-        let nowhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 2379));
-        let mut server = Server::elsewhere(home, nowhere, runner, args);
-        server.is_bare = true;
+    /// A server in this network namespace. It gets only the arguments of `set_args`, which begin with the command, and a data directory.
+    pub fn bare(home: &Path, runner: Vec<String>, namespace: PathBuf) -> Server {
+        let mut server = Server::elsewhere(home, (Ipv4Addr::LOCALHOST, 2379).into(), runner, &[]);
+        server.namespace = Some(namespace);
         server
     }
 
@@ -131,19 +144,15 @@ impl Server {
 
     /// Waits until the server serves or has ended. The error holds the end of its log.
     pub fn wait(&mut self) -> Result<(), String> {
-        let deadline = Instant::now() + START_MAX;
-        while !self.serves() {
-            if let Some(status) = self.ended() {
-                return Err(format!(
-                    "{} ended at its start: {status}\n{}",
-                    self.binary.display(),
-                    self.log_tail()
-                ));
-            }
-            assert!(Instant::now() < deadline, "not ready within {START_MAX:?}\n{}", self.log_tail());
-            thread::sleep(Duration::from_millis(10));
-        }
-        Ok(())
+        until_ok(START_MAX, || match (self.serves(), self.ended()) {
+            (_, Some(status)) => Ok(Err(format!(
+                "{} ended at its start: {status}\n{}",
+                self.binary.display(),
+                self.log_tail()
+            ))),
+            (true, None) => Ok(Ok(())),
+            (false, None) => Err("the server is not ready"),
+        })
     }
 
     /// etcd's binary always runs without an emulator, because it is built for this machine.
@@ -157,7 +166,7 @@ impl Server {
     }
 
     fn flags(&self) -> Vec<String> {
-        if self.is_bare {
+        if self.namespace.is_some() {
             let data = format!("--data-dir={}", self.data_dir().display());
             return self.args.iter().cloned().chain([data]).collect();
         }
@@ -214,6 +223,11 @@ impl Server {
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
+    /// Makes the next process wait as long as a released binary does.
+    pub fn use_real_time(&mut self) {
+        self.set_environment(SPEEDUP_VARIABLE, "1");
+    }
+
     /// The exit status, if the process has ended.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().expect("it is our child")?;
@@ -232,14 +246,11 @@ impl Server {
     /// Stops the process with SIGTERM, as an operator does, and gives its exit status.
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
-        let deadline = Instant::now() + STOP_MAX;
-        loop {
-            if let Some(status) = self.ended() {
-                return status;
-            }
-            assert!(Instant::now() < deadline, "did not stop within {STOP_MAX:?}\n{}", self.log_tail());
-            thread::sleep(Duration::from_millis(5));
-        }
+        self.wait_for_exit()
+    }
+
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
+        until_ok(TIMEOUT, || self.ended().ok_or("the server does not exit"))
     }
 
     /// Sends a signal to the process, for example to suspend it or to let it go on.
@@ -256,7 +267,11 @@ impl Server {
     }
 
     pub fn client(&self) -> Client {
-        Client::new(self.address)
+        Client::new(self.address).in_namespace(self.namespace.clone())
+    }
+
+    pub fn home(&self) -> &Path {
+        &self.home
     }
 
     pub fn data_dir(&self) -> PathBuf {
@@ -306,7 +321,7 @@ impl Server {
         let text = self.log_text();
         let lines: Vec<&str> = text.lines().collect();
         let tail = &lines[lines.len().saturating_sub(20)..];
-        format!("the server's last words:\n    {}", tail.join("\n    "))
+        format!("the end of {}:\n    {}", self.log().display(), tail.join("\n    "))
     }
 }
 

@@ -4,11 +4,12 @@ use std::{
     io::{BufRead as _, BufReader, Write as _},
     path::PathBuf,
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use serde_json::{Value, json};
+
+use crate::support::{skip, wait::until_ok};
 
 /// Much longer than any step takes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -36,9 +37,7 @@ impl Browser {
     /// `None`: there is no Chromium here, and the test says that it is skipped.
     pub(crate) fn start() -> Option<Browser> {
         let Some(program) = find() else {
-            println!(
-                "SKIPPED: there is no Chromium on this machine: `apt-get install chromium` makes this test run"
-            );
+            skip::missing("the program chromium");
             return None;
         };
         let profile = tempfile::tempdir().expect("a directory");
@@ -118,12 +117,10 @@ impl Browser {
 
     /// Waits until an expression is true.
     pub(crate) fn until(&mut self, expression: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        while self.value(&format!("Boolean({expression})")) != json!(true) {
-            let text = || "document.body.innerText";
-            assert!(Instant::now() < deadline, "never {expression}: {}", self.value(text()));
-            thread::sleep(Duration::from_millis(50));
-        }
+        until_ok(PATIENCE, || match self.value(&format!("Boolean({expression})")) == json!(true) {
+            true => Ok(()),
+            false => Err((expression, self.value("document.body.innerText"))),
+        });
     }
 
     pub(crate) fn open(&mut self, url: &str) {

@@ -2,8 +2,6 @@
 
 mod browser;
 mod requests;
-use crate::support;
-
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -16,6 +14,7 @@ use self::{
         server::{Server, binary},
     },
 };
+use crate::support::{self, skip};
 
 /// It would add an element and set a variable, if any text were taken for markup.
 const MARKUP: &str = "<img src=x onerror=window.hacked=1><script>window.hacked=1</script>";
@@ -39,7 +38,7 @@ fn put(server: &Server, key: &str, value: &str) {
 
 /// What a board says of its devices, each with its line. The page shows no boards that are not members, so this one has the server's id.
 fn list(server: &Server, board: &str, devices: &[(&str, &str)]) {
-    let status = call(server, "POST", "/v3/maintenance/status", "{}").text();
+    let status = call(server, "POST", "/v3/maintenance/status", "{}").text().to_owned();
     let status: Value = serde_json::from_str(&status).expect("JSON");
     let id: u64 = status["header"]["member_id"].as_str().and_then(|id| id.parse().ok()).expect("an id");
     let listed =
@@ -124,7 +123,9 @@ fn ten_open_pages_take_little_memory() {
     let private = || server.memory().anonymous_bytes();
     // The first page needs what the others share.
     drop(open_page(&server));
-    let Some(before) = private() else { return println!("SKIPPED: the kernel does not tell private memory") };
+    let Some(before) = private() else {
+        return skip::unsupported("the kernel does not report private memory");
+    };
     let pages: Vec<Stream> = (0..10).map(|_| open_page(&server)).collect();
     let each = private().expect("as before").saturating_sub(before) / 10;
     drop(pages);

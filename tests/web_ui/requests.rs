@@ -2,10 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::{support::{
-        http::{Answer, Connection, Request, Stream},
-        server::Server,
-    }, web_ui::{board, call, path, put}};
+use super::{board, call, path, put};
+use crate::support::{
+    http::{Answer, Connection, Request, Stream},
+    server::Server,
+};
 
 /// As a browser sends it: with the cookie that it has, and the token of its page.
 struct Page<'a> {
@@ -103,7 +104,7 @@ fn people_name_a_device() {
         let key = hex("devices/kitchen/GPIO17/label");
         let revision = page.get(&format!("/page/key?key={key}"))["revision"].as_i64().unwrap_or(0);
         page.post("/page/change", &json!({"key": key, "revision": revision, "value": value}));
-        let state = call(&server, "GET", "/devices/kitchen/GPIO17", "").text();
+        let state = call(&server, "GET", "/devices/kitchen/GPIO17", "").text().to_owned();
         serde_json::from_str::<Value>(&state).expect("JSON")["label"].clone()
     };
     let whole = json!({"name": "Ceiling light", "room": "Kitchen", "picture": "lamp", "favourite": true});

@@ -2,7 +2,7 @@
 // desktop, light and dark. Each view is checked for contrast, names, sizes of controls and overflow. Then it measures the page.
 //
 //   npm install --prefix /tmp/tools puppeteer-core axe-core
-//   sudo NODE_PATH=/tmp/tools/node_modules unshare --net --mount node tests/page/situations.mjs target/release/solder /tmp/pictures
+//   sudo NODE_PATH=/tmp/tools/node_modules unshare --net --mount node tests/web_ui/situations.mjs target/release/solder /tmp/pictures
 
 import assert from "node:assert/strict";
 import { execFileSync, execSync, spawn } from "node:child_process";

@@ -1,4 +1,4 @@
-//! The contents of a token, and the transaction that adds a member. Without I/O, so that `tests/founding` can try every order
+//! The contents of a token, and the transaction that adds a member. Without I/O, so that `tests/joining/simulation` can try every order
 //! of events.
 
 use super::{

@@ -42,7 +42,7 @@ pub use outcome::{DeleteOutcome, Outcome, PutOutcome, RangeAt, TxnOutcome, TxnPa
 pub use private::{PRIVATE, Seen, is_private};
 pub use range::{KeyRange, RangeEnd};
 pub use start::{Start, Starts};
-pub use step::{hold, step};
+pub use step::{hold, scaled, step};
 pub use users::{
     AuthChange, AuthError, AuthState, PasswordHash, Permission, ROOT, USERS, User,
     check_size as check_users_size,

@@ -1,4 +1,6 @@
-//! Places where tests can end a process, as a power cut would, or make it wait.
+//! Hooks with which tests end a process as a power cut would, make it wait, or shorten its waits.
+
+use std::time::Duration;
 
 /// Marks that one step is done and the next one is not. Does nothing in a released build. In a build for tests, the process ends
 /// here if `SOLDER_TEST_DIE_AT` in its environment has this name.
@@ -30,4 +32,13 @@ pub fn hold(name: &str) {
     }
     #[cfg(not(feature = "testing"))]
     let _ = name;
+}
+
+/// Returns one of the product's long waits unchanged. A build for tests divides it by `SOLDER_TEST_SPEEDUP` from the environment.
+pub fn scaled(wait: Duration) -> Duration {
+    #[cfg(feature = "testing")]
+    if let Some(factor) = std::env::var("SOLDER_TEST_SPEEDUP").ok().and_then(|text| text.parse().ok()) {
+        return wait.checked_div(factor).unwrap_or(wait);
+    }
+    wait
 }

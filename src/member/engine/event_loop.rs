@@ -29,7 +29,7 @@ use crate::{
     budget::Budget,
     peer::{BoardTls, PeerFigures, PeerReach, Peers},
     replica::PeerMessage,
-    types::{Bytes, Command, MembershipChange, NodeId, Revision},
+    types::{Bytes, Command, MembershipChange, NodeId, Revision, scaled},
 };
 
 use crate::member::{
@@ -291,7 +291,7 @@ impl Engine {
         const STEADY: Duration = Duration::from_secs(5);
         self.peer_figures()
             .iter()
-            .any(|peer| peer.id == id && peer.active_for.is_some_and(|time| time >= STEADY))
+            .any(|peer| peer.id == id && peer.active_for.is_some_and(|time| time >= scaled(STEADY)))
     }
 
     /// Is there a connection, even one that was made just now?

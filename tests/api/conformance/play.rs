@@ -11,11 +11,15 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::{support::{
-        client::{b64, prefix_end, revision},
-        http::{Answer, Connection, Request, Stream, cut},
-        server::Server,
-    }, api::conformance::{compare::{Compare, at, short, strip_error}, values::Values}};
+use super::{
+    compare::{Compare, at, short, strip_error},
+    values::Values,
+};
+use crate::support::{
+    client::{b64, prefix_end, revision},
+    http::{Answer, Connection, Request, Stream, cut},
+    server::Server,
+};
 
 #[derive(Default)]
 pub(crate) struct Report {
@@ -274,7 +278,7 @@ fn content(step: &Value, answer: &Answer) -> serde_json::Result<(&'static str, V
     {
         return Ok(("body", value));
     }
-    Ok(("text", Value::String(answer.text())))
+    Ok(("text", Value::String(answer.text().to_owned())))
 }
 
 fn items(value: &Value) -> &[Value] {

@@ -2,10 +2,13 @@
 
 use fastrand::Rng;
 
-use crate::{api::differential::{document::{
+use super::{
+    document::{
         Document::{self, Bool, Bytes, Enum, List, Message, Number},
         write,
-    }, judge::Said}};
+    },
+    judge::Said,
+};
 
 pub(crate) struct Call {
     pub(crate) path: &'static str,

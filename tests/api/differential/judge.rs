@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde_json::{Map, Value, json};
 
-use crate::{support::http::Answer, api::differential::caller::Call};
+use super::caller::Call;
+use crate::support::http::Answer;
 
 /// An answer without everything that differs between clusters.
 pub(crate) struct Said {

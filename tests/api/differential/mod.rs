@@ -7,19 +7,12 @@
 //!             +--> now and then a watch of the past of both ---+
 //! ```
 //!
-//! The test needs an etcd: `ETCD=/usr/bin/etcd cargo test --test differential`. `SEED=7` begins with another round, `ROUNDS=100`
+//! The test needs an etcd: `ETCD=/usr/bin/etcd cargo test --test integration differential::`. `SEED=7` begins with another round, `ROUNDS=100`
 //! makes more of them, and `STEPS=1000` longer ones. `MEMBERS=3` sends the requests to followers of three. A difference is
 //! reported with the seed of its round, which is enough to repeat it.
 //!
 //! Not compared: ids, the term, and the texts about malformed documents. Requests that Solder refuses on purpose are not
 //! generated: keys over 1 KiB, and transactions nested over 16 deep.
-
-use crate::support;
-
-mod caller;
-mod document;
-mod judge;
-mod watch;
 
 use std::{
     env, io,
@@ -29,11 +22,22 @@ use std::{
 
 use fastrand::Rng;
 
-use crate::{support::{
-        cluster::Cluster,
-        http::{Connection, Request},
-        server::Server,
-    }, api::differential::{caller::{Call, Caller}, judge::Said}};
+use super::differential::{
+    caller::{Call, Caller},
+    judge::Said,
+};
+use crate::support::{
+    self,
+    cluster::Cluster,
+    http::{Connection, Request},
+    server::Server,
+    skip,
+};
+
+mod caller;
+mod document;
+mod judge;
+mod watch;
 
 /// After this many differences in one round, further ones rarely show anything new.
 const DIFFERENCES_MAX: usize = 12;
@@ -41,7 +45,7 @@ const DIFFERENCES_MAX: usize = 12;
 #[test]
 fn solder_answers_like_etcd() {
     let Some(etcd) = env::var_os("ETCD").map(PathBuf::from) else {
-        println!("SKIPPED: NOTHING WAS COMPARED WITH ETCD: set ETCD=/path/to/etcd");
+        skip::missing("ETCD=/path/to/etcd");
         return;
     };
     assert!(etcd.is_file(), "ETCD={}: no such file", etcd.display());
@@ -71,7 +75,7 @@ impl Pair {
             let addresses = [servers[0].address(), servers[1].address()];
             return Pair { addresses, _servers: servers, _clusters: clusters };
         }
-        let mut follower = |mut cluster: Cluster| {
+        let mut follower = |cluster: Cluster| {
             let place = cluster.follower();
             let address = cluster.address(place);
             clusters.push(cluster);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{api::gateway::{exposition, server::Server}};
+use super::{exposition, server::Server};
 
 #[test]
 fn the_bytes_of_an_answer() {

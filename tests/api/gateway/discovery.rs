@@ -8,7 +8,8 @@ use std::{
 use serde_json::{Value, json};
 use solder::api::{self, DiscoveryOptions};
 
-use crate::api::gateway::server::{Answer, Server};
+use super::server::Server;
+use crate::support::http::Answer;
 
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
 

@@ -17,7 +17,7 @@ use solder::{
     rpc::{self, Message, Value, proto},
 };
 
-use crate::api::gateway::server::{PATIENCE, Server};
+use super::server::{PATIENCE, Server};
 
 /// A socket with the traits that h2 asks for.
 struct Socket(smol::net::TcpStream);

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::{api::gateway::{permissions::secret, server::Server, sockets::Socket}};
+use super::{permissions::secret, server::Server, sockets::Socket};
 
 const RANGE: &[u8] = br#"{"key":"YQ=="}"#;
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::api::gateway::server::Server;
+use super::server::Server;
 
 const KEYS: usize = 3000;
 

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::{api::gateway::{server::{Client, Server}, sockets::Socket}};
+use super::{server::Server, sockets::Socket};
+use crate::support::http::Connection;
 
 const KEYS: usize = 3000;
 
@@ -33,7 +34,7 @@ fn watch(start: i64, more: &Value) -> Value {
     json!({"create_request": create})
 }
 
-fn begin(server: &Server, requests: &[Value]) -> Client {
+fn begin(server: &Server, requests: &[Value]) -> Connection {
     let mut client = server.connect();
     let body: String = requests.iter().map(Value::to_string).collect();
     client.request("POST", "/v3/watch", &[], body.as_bytes());

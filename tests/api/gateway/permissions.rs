@@ -16,7 +16,7 @@ use solder::{
     tls::Trust,
 };
 
-use crate::api::gateway::server::Server;
+use super::server::Server;
 
 /// The accesses by their letters in the table: full, read-only, limited to a prefix, and both.
 const ACCESSES: [(char, &str); 4] = [

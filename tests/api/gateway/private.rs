@@ -6,7 +6,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use solder::api;
 
-use crate::{api::gateway::{permissions::unary_calls, server::{INVITATION_LEASE, Server}}};
+use super::{
+    permissions::unary_calls,
+    server::{INVITATION_LEASE, Server},
+};
 
 /// `/_solder/` has nine bytes, so its base64 is the beginning of that of every key below it.
 const PRIVATE: &str = "L19zb2xkZXIv";

@@ -1,6 +1,6 @@
 //! `/kv/`, as used with curl.
 
-use crate::api::gateway::server::Server;
+use super::server::Server;
 
 #[test]
 fn a_value_is_returned_unchanged() {

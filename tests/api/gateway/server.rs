@@ -1,8 +1,7 @@
 //! A server on a port of its own, and a client that exposes every byte.
 
 use std::{
-    io::{BufRead, BufReader, Read, Write},
-    net::{SocketAddr, TcpStream},
+    net::SocketAddr,
     rc::Rc,
     sync::{Arc, RwLock, mpsc},
     thread::JoinHandle,
@@ -21,6 +20,8 @@ use solder::{
     types::{Command, LeaseId, PutRequest},
 };
 use tempfile::TempDir;
+
+use crate::support::http::{Answer, Connection};
 
 /// Longer than any step here takes, but short enough for a test that hangs.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
@@ -130,10 +131,8 @@ impl Server {
         Server { address, stop: Some(stop), thread: Some(thread), _dir: dir }
     }
 
-    pub(crate) fn connect(&self) -> Client {
-        let socket = TcpStream::connect(self.address).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        Client { reader: BufReader::new(socket) }
+    pub(crate) fn connect(&self) -> Connection {
+        Connection::open(self.address).unwrap()
     }
 
     /// Makes one call on a connection of its own.
@@ -165,138 +164,5 @@ impl Drop for Server {
         if !std::thread::panicking() {
             ended.unwrap();
         }
-    }
-}
-
-pub(crate) struct Client {
-    reader: BufReader<TcpStream>,
-}
-
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    /// Names in lower case, with their values.
-    pub(crate) headers: Vec<(String, String)>,
-    pub(crate) body: Vec<u8>,
-    /// The sizes of the chunks, if the body was chunked.
-    pub(crate) chunks: Vec<usize>,
-}
-
-impl Answer {
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(found, _)| found == name).map(|(_, value)| &**value)
-    }
-
-    pub(crate) fn text(&self) -> &str {
-        std::str::from_utf8(&self.body).unwrap()
-    }
-}
-
-impl Client {
-    pub(crate) fn request(&mut self, method: &str, path: &str, headers: &[&str], body: &[u8]) {
-        let mut head = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\n");
-        for header in headers {
-            head += &format!("{header}\r\n");
-        }
-        head += &format!("Content-Length: {}\r\n\r\n", body.len());
-        let socket = self.reader.get_mut();
-        socket.write_all(head.as_bytes()).unwrap();
-        // A server that refuses a large body does not wait for all of it.
-        let _ = socket.write_all(body);
-    }
-
-    pub(crate) fn send(&mut self, method: &str, path: &str, headers: &[&str], body: &[u8]) -> Answer {
-        self.request(method, path, headers, body);
-        self.receive_of(method)
-    }
-
-    /// The answer to an earlier request.
-    pub(crate) fn receive(&mut self) -> Answer {
-        self.receive_of("GET")
-    }
-
-    fn receive_of(&mut self, method: &str) -> Answer {
-        let (status, headers) = self.head();
-        let mut answer = Answer { status, headers, body: Vec::new(), chunks: Vec::new() };
-        if answer.header("transfer-encoding") == Some("chunked") {
-            while let Some(chunk) = self.chunk() {
-                answer.chunks.push(chunk.len());
-                answer.body.extend(chunk);
-            }
-        } else if method != "HEAD" {
-            let length = answer.header("content-length").map_or(0, |length| length.parse().unwrap());
-            answer.body.resize(length, 0);
-            self.reader.read_exact(&mut answer.body).unwrap();
-        }
-        answer
-    }
-
-    pub(crate) fn head(&mut self) -> (u16, Vec<(String, String)>) {
-        let status = self.line().split(' ').nth(1).unwrap().parse().unwrap();
-        let mut headers = Vec::new();
-        loop {
-            let line = self.line();
-            if line.is_empty() {
-                return (status, headers);
-            }
-            let (name, value) = line.split_once(": ").unwrap();
-            headers.push((name.to_ascii_lowercase(), value.to_owned()));
-        }
-    }
-
-    /// `None`: it was the last one.
-    pub(crate) fn chunk(&mut self) -> Option<Vec<u8>> {
-        let size = usize::from_str_radix(&self.line(), 16).unwrap();
-        let mut chunk = vec![0; size + 2];
-        self.reader.read_exact(&mut chunk).unwrap();
-        assert_eq!(chunk.split_off(size), b"\r\n");
-        (size > 0).then_some(chunk)
-    }
-
-    /// A message of a stream that may have several chunks: its line, and the number of chunks.
-    pub(crate) fn long_message(&mut self) -> (Value, usize) {
-        let (mut line, mut chunks) = (Vec::new(), 0);
-        while line.last() != Some(&b'\n') {
-            line.extend(self.chunk().expect("the stream goes on"));
-            chunks += 1;
-        }
-        assert_eq!(line.iter().position(|&byte| byte == b'\n'), Some(line.len() - 1), "one line a message");
-        (serde_json::from_slice(&line).unwrap(), chunks)
-    }
-
-    /// A message of a stream: one chunk with one line.
-    pub(crate) fn message(&mut self) -> Value {
-        let chunk = self.chunk().expect("the stream goes on");
-        assert_eq!(chunk.iter().position(|&byte| byte == b'\n'), Some(chunk.len() - 1), "one line a chunk");
-        serde_json::from_slice(&chunk).unwrap()
-    }
-
-    /// Tells whether the connection has ended without the end of a chunked answer, or another chunk.
-    pub(crate) fn is_over(&mut self) -> bool {
-        matches!(self.reader.fill_buf(), Ok([]))
-    }
-
-    /// Tells whether nothing arrives for a while.
-    pub(crate) fn is_quiet(&mut self) -> bool {
-        assert!(self.reader.buffer().is_empty());
-        let socket = self.reader.get_mut();
-        socket.set_read_timeout(Some(Duration::from_millis(150))).unwrap();
-        let quiet = socket.peek(&mut [0]).is_err();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        quiet
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.reader.read_line(&mut line).unwrap();
-        line.trim_end_matches("\r\n").to_owned()
-    }
-
-    pub(crate) fn read_exact(&mut self, bytes: &mut [u8]) {
-        self.reader.read_exact(bytes).unwrap();
-    }
-
-    pub(crate) fn write(&mut self, bytes: &[u8]) {
-        self.reader.get_mut().write_all(bytes).unwrap();
     }
 }

@@ -8,7 +8,8 @@ use std::{
 
 use serde_json::Value;
 
-use crate::api::gateway::server::{Answer, PATIENCE, Server};
+use super::server::{PATIENCE, Server};
+use crate::support::http::Answer;
 
 fn get(server: &Server, path: &str) -> Answer {
     server.send("GET", path, &[], b"")

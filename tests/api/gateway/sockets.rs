@@ -2,10 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::api::gateway::server::{Client, Server};
+use super::server::Server;
+use crate::support::http::Connection;
 
 /// The client side of RFC 6455, as far as it is needed here.
-pub(crate) struct Socket(Client);
+pub(crate) struct Socket(Connection);
 
 impl Socket {
     pub(crate) fn open(server: &Server, path: &str) -> Socket {

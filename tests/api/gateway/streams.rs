@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
-use crate::api::gateway::server::{Client, Server};
+use super::server::Server;
+use crate::support::http::Connection;
 
-fn watch(server: &Server, body: &str) -> Client {
+fn watch(server: &Server, body: &str) -> Connection {
     let mut client = server.connect();
     client.request("POST", "/v3/watch", &[], body.as_bytes());
     let (status, headers) = client.head();

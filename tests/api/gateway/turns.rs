@@ -1,14 +1,13 @@
 //! Locks and elections: what etcd's recorded answers do not show, and where Solder does better.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
-
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-use crate::{api::gateway::{server::{Answer, Client, PATIENCE, Server}, sockets::Socket}};
+use super::{server::Server, sockets::Socket};
+use crate::support::{
+    http::{Answer, Connection},
+    wait::until,
+};
 
 fn b64(text: &str) -> String {
     STANDARD.encode(text)
@@ -29,11 +28,11 @@ fn locking(lease: i64) -> String {
 }
 
 /// A call that waits for the lock.
-fn waiting(server: &Server, lease: i64) -> Client {
+fn waiting(server: &Server, lease: i64) -> Connection {
     waiting_at(server, "/v3/lock/lock", &locking(lease))
 }
 
-fn waiting_at(server: &Server, path: &str, body: &str) -> Client {
+fn waiting_at(server: &Server, path: &str, body: &str) -> Connection {
     let mut client = server.connect();
     client.request("POST", path, &[], body.as_bytes());
     assert!(client.is_quiet());
@@ -64,14 +63,6 @@ fn keys(server: &Server) -> Vec<String> {
     found["kvs"].as_array().into_iter().flatten().map(key).collect()
 }
 
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "never: {what}");
-        thread::sleep(Duration::from_millis(10));
-    }
-}
-
 /// etcd tells the client only when its turn comes.
 #[test]
 fn a_lease_that_ends_while_it_waits_gets_no_lock() {
@@ -93,7 +84,8 @@ fn all_get_the_lock_in_the_order_in_which_they_came() {
     let server = Server::start();
     (1..=5).for_each(|lease| grant(&server, lease, 1000));
     assert_eq!(lock(&server, 3).0, 200);
-    let mut clients: Vec<(i64, Client)> = [5, 1, 4, 2].map(|lease| (lease, waiting(&server, lease))).into();
+    let mut clients: Vec<(i64, Connection)> =
+        [5, 1, 4, 2].map(|lease| (lease, waiting(&server, lease))).into();
     // One in the middle gives up: those behind it still wait for those before it.
     revoke(&server, 1);
     assert_eq!(clients.remove(1).1.receive().status, 500);

@@ -21,7 +21,11 @@ use solder::{
     tls::Trust,
 };
 
-use crate::{api::gateway::{permissions::unary_calls, server::{Answer, PATIENCE, Server}}};
+use super::{
+    permissions::unary_calls,
+    server::{PATIENCE, Server},
+};
+use crate::support::http::Answer;
 
 /// Path, body, and the clients that may do this: `N` without a credential, `A` alice, who reads and writes below hall/, and `R` root.
 /// Keys: aGFsbC9sYW1w is hall/lamp, YXR0aWM= is attic. Lease 7 holds attic.

@@ -8,7 +8,7 @@ use std::{
 use serde_json::{Value, json};
 use solder::api::{Count, Options, WearOptions};
 
-use crate::{api::gateway::{exposition, server::Server}};
+use super::{exposition, server::Server};
 
 fn metric(server: &Server, name: &str) -> Option<f64> {
     let answer = server.send("GET", "/metrics", &[], b"");

@@ -2,7 +2,7 @@
 
 use solder::http::*;
 
-use crate::api::http::server::*;
+use super::server::*;
 
 const CHUNKED: &str = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nTransfer-Encoding: chunked\r\n\r\n";
 
@@ -155,15 +155,15 @@ fn split_requests_give_the_same_answer() {
     assert!(whole.contains("abc") && whole.contains("def") && whole.contains("400 Bad Request"), "{whole}");
     for cut in 1..request.len() {
         let mut client = server.connect();
-        client.stream.set_nodelay(true).expect("open");
-        client.send(&request[..cut]);
+        client.socket().set_nodelay(true).expect("open");
+        client.write(&request[..cut]);
         std::thread::sleep(std::time::Duration::from_micros(300));
-        client.send(&request[cut..]);
+        client.write(&request[cut..]);
         assert_eq!(client.rest(), whole, "cut at {cut}");
     }
     let mut client = server.connect();
-    client.stream.set_nodelay(true).expect("open");
-    request.iter().for_each(|byte| client.send(&[*byte]));
+    client.socket().set_nodelay(true).expect("open");
+    request.iter().for_each(|byte| client.write(&[*byte]));
     assert_eq!(client.rest(), whole, "byte by byte");
 }
 
@@ -172,13 +172,13 @@ fn continue_is_sent_once() {
     let server = Server::start(Options::default());
     let mut client = server.connect();
     let head = "POST /echo HTTP/1.1\r\nHost: localhost\r\nExpect: 100-Continue\r\n";
-    client.send(format!("{head}Transfer-Encoding: chunked\r\n\r\n").as_bytes());
+    client.write(format!("{head}Transfer-Encoding: chunked\r\n\r\n").as_bytes());
     assert_eq!(client.read_to("\r\n\r\n"), "HTTP/1.1 100 Continue\r\n\r\n");
-    client.send(b"2\r\nab\r\n");
-    client.send(b"0\r\n\r\n");
+    client.write(b"2\r\nab\r\n");
+    client.write(b"0\r\n\r\n");
     assert_eq!(without_cors(&client.answer()), text("ab"));
     // A refused request gets no `100 Continue`, and its connection ends, because it is unknown whether a body follows.
-    client.send(format!("{head}Content-Length: 2000000\r\n\r\n").as_bytes());
+    client.write(format!("{head}Content-Length: 2000000\r\n\r\n").as_bytes());
     let refused = without_cors(&client.rest());
     assert_eq!(refused, last("413 Content Too Large", "the body has more than 1048576 bytes\n"));
     let unread =
@@ -192,20 +192,20 @@ fn large_bodies_go_through() {
     let body: String = (0..1 << 20).map(|at: u32| char::from(b'a' + (at % 23) as u8)).collect();
     let mut client = server.connect();
     for _ in 0..2 {
-        client.send(
+        client.write(
             format!("POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len())
                 .as_bytes(),
         );
         assert_eq!(without_cors(&client.answer()), text(&body));
     }
     for chunk_bytes in [1000, 4096, 100_000] {
-        client.send(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
+        client.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
         for chunk in body.as_bytes().chunks(chunk_bytes) {
-            client.send(format!("{:x}\r\n", chunk.len()).as_bytes());
-            client.send(chunk);
-            client.send(b"\r\n");
+            client.write(format!("{:x}\r\n", chunk.len()).as_bytes());
+            client.write(chunk);
+            client.write(b"\r\n");
         }
-        client.send(b"0\r\n\r\n");
+        client.write(b"0\r\n\r\n");
         assert!(without_cors(&client.answer()) == text(&body), "in chunks of {chunk_bytes}");
     }
 }
@@ -215,12 +215,12 @@ fn the_end_of_a_watching_client_is_noticed() {
     let server = Server::start(Options::default());
     let mut client = server.connect();
     // Another request waits behind the watch.
-    client.send(
+    client.write(
         b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\nGET /ignore HTTP/1.1\r\nHost: localhost\r\n\r\n",
     );
     client.read_to("watching\n\r\n");
     assert!(server.gone.recv_timeout(std::time::Duration::from_millis(50)).is_err(), "it is still there");
-    client.stream.shutdown(std::net::Shutdown::Write).expect("open");
+    client.socket().shutdown(std::net::Shutdown::Write).expect("open");
     server.gone.recv_timeout(LONG).expect("it has gone");
     assert_eq!(client.rest(), "5\r\ngone\n\r\n0\r\n\r\n");
 }

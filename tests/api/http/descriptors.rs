@@ -16,6 +16,8 @@ use rustix::{
 use smol::{LocalExecutor, channel};
 use solder::http::*;
 
+use crate::support::runner;
+
 struct Hello;
 
 impl Handler for Hello {
@@ -42,6 +44,9 @@ fn ask(address: SocketAddr) -> String {
 
 #[test]
 fn a_server_without_descriptors_waits_without_using_the_processor() {
+    if !runner::in_own_process() {
+        return;
+    }
     let listener = Listener::bind(([127, 0, 0, 1], 0).into(), false).expect("a free port");
     let address = listener.address();
     let (stop, stopped) = channel::bounded::<()>(1);

@@ -7,7 +7,8 @@ use std::{
 
 use solder::http::*;
 
-use crate::api::http::server::*;
+use super::server::*;
+use crate::support::{http::Connection, wait::until};
 
 const SHORT: Duration = Duration::from_millis(200);
 const GOOD: &[u8] = b"GET /ignore HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -18,7 +19,7 @@ fn limits() -> Limits {
 }
 
 /// Checks that the client is disconnected, not too early and not long after the timeout.
-fn assert_cut(mut client: Client, what: &str) -> String {
+fn assert_cut(mut client: Connection, what: &str) -> String {
     let start = Instant::now();
     let rest = client.rest();
     assert!(start.elapsed() > SHORT / 2, "{what}: cut after {:?}", start.elapsed());
@@ -31,15 +32,15 @@ fn a_head_must_come_in_time() {
     let server = Server::with_limits(Limits { head_timeout: SHORT, ..limits() });
     assert_eq!(assert_cut(server.connect(), "silent from the beginning"), "");
     let mut client = server.connect();
-    client.send(GOOD);
+    client.write(GOOD);
     client.answer();
-    client.send(b"GET / HT");
+    client.write(b"GET / HT");
     assert_eq!(assert_cut(client, "in the middle of a second head"), "");
     // Sending single bytes does not extend the time.
     let mut client = server.connect();
-    client.send(b"GET / HTTP/1.1\r\nHost: localhost\r\nX: ");
+    client.write(b"GET / HTTP/1.1\r\nHost: localhost\r\nX: ");
     let start = Instant::now();
-    while client.stream.write_all(b"x").is_ok() {
+    while client.socket().write_all(b"x").is_ok() {
         assert!(start.elapsed() < LONG, "a head may take for ever");
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -49,12 +50,12 @@ fn a_head_must_come_in_time() {
 fn an_idle_connection_ends() {
     let server = Server::with_limits(Limits { idle_timeout: SHORT, ..limits() });
     let mut client = server.connect();
-    client.send(GOOD);
+    client.write(GOOD);
     client.answer();
     assert_eq!(assert_cut(client, "idle"), "");
     // A watch that waits for events is not idle.
     let mut watcher = server.connect();
-    watcher.send(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    watcher.write(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n");
     watcher.read_to("watching\n\r\n");
     assert!(server.gone.recv_timeout(4 * SHORT).is_err(), "a watcher was cut");
 }
@@ -64,29 +65,29 @@ fn a_body_must_come_in_time() {
     let server = Server::with_limits(Limits { body_timeout: SHORT, ..limits() });
     for head in ["Content-Length: 100000\r\n\r\n", "Transfer-Encoding: chunked\r\n\r\n186a0\r\n"] {
         let mut client = server.connect();
-        client.send(format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{head}abc").as_bytes());
+        client.write(format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{head}abc").as_bytes());
         assert_eq!(assert_cut(client, head), "");
         // Sending a byte now and then does not extend the time.
         let mut client = server.connect();
-        client.send(format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{head}").as_bytes());
+        client.write(format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{head}").as_bytes());
         let start = Instant::now();
-        while client.stream.write_all(b"x").is_ok() {
+        while client.socket().write_all(b"x").is_ok() {
             assert!(start.elapsed() < LONG, "{head}: a body may take for ever");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
     let mut client = server.connect();
-    client.send(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
+    client.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
     let start = Instant::now();
-    while client.stream.write_all(b"1\r\nx\r\n").is_ok() {
+    while client.socket().write_all(b"1\r\nx\r\n").is_ok() {
         assert!(start.elapsed() < LONG, "small chunks may take for ever");
         std::thread::sleep(Duration::from_millis(20));
     }
     // Slow, but fast enough.
     let mut client = server.connect();
-    client.send(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n");
+    client.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n");
     for _ in 0..20 {
-        client.send(&[b'x'; 5000]);
+        client.write(&[b'x'; 5000]);
         std::thread::sleep(SHORT / 10);
     }
     assert!(client.answer().starts_with("HTTP/1.1 200 OK"), "a slow body");
@@ -96,11 +97,11 @@ fn a_body_must_come_in_time() {
 fn an_answer_must_be_taken_in_time() {
     let server = Server::with_limits(Limits { body_timeout: SHORT, ..limits() });
     let mut client = server.connect();
-    client.send(b"GET /flood HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    client.write(b"GET /flood HTTP/1.1\r\nHost: localhost\r\n\r\n");
     std::thread::sleep(4 * SHORT);
     let mut taken = 0;
     let mut piece = vec![0; 1 << 20];
-    while let Ok(bytes @ 1..) = client.stream.read(&mut piece) {
+    while let Ok(bytes @ 1..) = client.socket().read(&mut piece) {
         taken += bytes;
         assert!(taken < 1 << 30, "it was not cut");
     }
@@ -109,14 +110,14 @@ fn an_answer_must_be_taken_in_time() {
 #[test]
 fn five_hundred_half_open_connections_do_not_disturb_others() {
     let server = Server::start(Options::default());
-    let mut half_open: Vec<Client> = (0..500).map(|_| server.connect()).collect();
+    let mut half_open: Vec<Connection> = (0..500).map(|_| server.connect()).collect();
     for (number, client) in half_open.iter_mut().enumerate() {
         let head = b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\nabc";
-        client.send(&head[..number * head.len() / 500]);
+        client.write(&head[..number * head.len() / 500]);
     }
     let mut good = server.connect();
     for _ in 0..100 {
-        good.send(GOOD);
+        good.write(GOOD);
         assert!(good.answer().ends_with("ignored\n"));
     }
 }
@@ -126,7 +127,7 @@ fn the_number_of_connections_is_limited() {
     let server = Server::with_limits(Limits { connections_max: 2, ..limits() });
     let mut clients = [server.connect(), server.connect()];
     for client in &mut clients {
-        client.send(GOOD);
+        client.write(GOOD);
         client.answer();
     }
     let mut third = server.connect();
@@ -134,7 +135,7 @@ fn the_number_of_connections_is_limited() {
     assert!(answer.starts_with("HTTP/1.1 503 Service Unavailable\r\n"), "{answer}");
     assert!(answer.ends_with("\r\n\r\ntoo many connections\n"), "{answer}");
     drop(clients);
-    eventually("there is room again", || server.ask(GOOD).ends_with("ignored\n"));
+    until("there is room again", || server.ask(GOOD).ends_with("ignored\n"));
 }
 
 #[test]
@@ -144,21 +145,21 @@ fn large_bodies_wait_for_each_other() {
         b"POST /echo HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 200000\r\n\r\n";
     // A single body may exceed the limit for all of them.
     let mut first = server.connect();
-    first.send(head);
+    first.write(head);
     first.read_to("100 Continue\r\n\r\n");
     let mut second = server.connect();
-    second.send(head);
+    second.write(head);
     // Small ones do not wait.
     let mut small = server.connect();
     for _ in 0..10 {
-        small.send(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\r\nhello");
+        small.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\r\nhello");
         assert!(small.answer().ends_with("hello"));
     }
-    second.stream.set_read_timeout(Some(SHORT)).expect("a timeout");
-    assert!(second.stream.peek(&mut [0]).is_err(), "the second body was asked for beside the first");
-    second.stream.set_read_timeout(Some(LONG)).expect("a timeout");
+    second.socket().set_read_timeout(Some(SHORT)).expect("a timeout");
+    assert!(second.socket().peek(&mut [0]).is_err(), "the second body was asked for beside the first");
+    second.socket().set_read_timeout(Some(LONG)).expect("a timeout");
     for mut client in [first, second] {
-        client.send(&vec![b'x'; 200_000]);
+        client.write(&vec![b'x'; 200_000]);
         client.read_to("HTTP/1.1 200 OK\r\n");
     }
 }
@@ -169,21 +170,21 @@ fn a_slow_client_does_not_keep_the_memory_of_others() {
     let limits = Limits { bodies_bytes_max: 100_000, body_timeout: SHORT, ..limits() };
     let server = Server::with_limits(limits);
     let mut slow = server.connect();
-    slow.send(
+    slow.write(
         b"POST /echo HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 1000000\r\n\r\n",
     );
     // It has the memory now. Otherwise, the other body might come first, and nothing would wait.
     slow.read_to("100 Continue\r\n\r\n");
-    slow.send(&[b'x'; 5000]);
+    slow.write(&[b'x'; 5000]);
     let mut other = server.connect();
     let waiting = std::thread::scope(|scope| {
         let other = scope.spawn(move || {
-            other.send(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 200000\r\n\r\n");
-            other.send(&vec![b'x'; 200_000]);
+            other.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 200000\r\n\r\n");
+            other.write(&vec![b'x'; 200_000]);
             other.answer()
         });
         let mut sent = 5000;
-        while slow.stream.write_all(&[b'x'; 5000]).is_ok() {
+        while slow.socket().write_all(&[b'x'; 5000]).is_ok() {
             sent += 5000;
             assert!(sent < 1_000_000, "the slow body has arrived");
             std::thread::sleep(SHORT / 10);

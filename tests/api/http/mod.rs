@@ -1,6 +1,7 @@
 //! The HTTP server against real sockets.
 
 mod answers;
+mod descriptors;
 mod hostile;
 mod random;
 mod refusals;

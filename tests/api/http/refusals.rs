@@ -2,7 +2,7 @@
 
 use solder::http::*;
 
-use crate::api::http::server::*;
+use super::server::*;
 
 /// Lines of a head, with LF for CR LF, and the reason for the refusal.
 const REFUSED: &[(&str, &str)] = &[
@@ -112,8 +112,8 @@ const HIDDEN: &str = "GET /hidden HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 fn assert_refused(server: &Server, request: &str, reason: &str) {
     let mut client = server.connect();
-    client.send(request.as_bytes());
-    client.send(HIDDEN.as_bytes());
+    client.write(request.as_bytes());
+    client.write(HIDDEN.as_bytes());
     let answer = client.rest();
     let status = ["HTTP/1.1 400 ", "HTTP/1.1 505 ", "HTTP/1.1 417 "];
     assert!(status.iter().any(|status| answer.starts_with(status)), "{request:?}: {answer}");
@@ -142,8 +142,8 @@ fn ambiguous_heads_are_refused() {
 fn a_request_behind_the_preface_of_http2_is_not_served() {
     let server = Server::start(Options::default());
     let mut client = server.connect();
-    client.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
-    client.send(HIDDEN.as_bytes());
+    client.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+    client.write(HIDDEN.as_bytes());
     let answer = client.rest();
     let reason = if cfg!(feature = "grpc") { "" } else { "gRPC clients such as etcdctl are not served" };
     assert!(!answer.contains("hidden") && answer.contains(reason), "{answer}");
@@ -187,8 +187,8 @@ fn ambiguous_chunks_are_refused() {
         assert_refused(&server, &request, "the chunks of the body are malformed");
         // A handler that does not read the body makes no difference.
         let mut client = server.connect();
-        client.send(request.replace("/echo", "/ignore").as_bytes());
-        client.send(HIDDEN.as_bytes());
+        client.write(request.replace("/echo", "/ignore").as_bytes());
+        client.write(HIDDEN.as_bytes());
         let answer = client.rest();
         assert!(answer.ends_with("ignored\n"), "{body:?}: {answer}");
     }
@@ -213,7 +213,7 @@ fn the_size_of_heads_is_limited() {
     for request in too_large {
         let mut client = server.connect();
         // The server may close the connection before everything is sent.
-        let _ = std::io::Write::write_all(&mut client.stream, request.as_bytes());
+        let _ = std::io::Write::write_all(&mut client.socket(), request.as_bytes());
         let answer = client.rest();
         let start = request.get(..40).unwrap_or(&request);
         assert!(
@@ -229,20 +229,20 @@ fn the_size_of_bodies_is_limited() {
     let server = Server::start(Options::default());
     for framing in ["Content-Length: 1073741824", "Content-Length: 18446744073709551615"] {
         let mut client = server.connect();
-        client.send(format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{framing}\r\n\r\nabc").as_bytes());
+        client.write(format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{framing}\r\n\r\nabc").as_bytes());
         let answer = client.rest();
         assert!(answer.starts_with("HTTP/1.1 413 Content Too Large\r\n"), "{answer}");
     }
     let mut client = server.connect();
-    client.send(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n40000000\r\n");
+    client.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n40000000\r\n");
     assert!(client.rest().starts_with("HTTP/1.1 413 Content Too Large\r\n"), "announced by a chunk");
     let mut client = server.connect();
-    client.send(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
+    client.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
     let chunk = format!("8000\r\n{}\r\n", "x".repeat(0x8000));
-    while std::io::Write::write_all(&mut client.stream, chunk.as_bytes()).is_ok() {}
+    while std::io::Write::write_all(&mut client.socket(), chunk.as_bytes()).is_ok() {}
     assert!(client.rest().starts_with("HTTP/1.1 413 Content Too Large\r\n"), "chunk by chunk");
     // A body that the handler ignores is not read to its end either.
     let mut client = server.connect();
-    client.send(b"POST /ignore HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1073741824\r\n\r\n");
+    client.write(b"POST /ignore HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1073741824\r\n\r\n");
     assert!(client.rest().contains("\r\nConnection: close\r\n"), "not asked for");
 }

@@ -1,8 +1,8 @@
 //! A server with a handler for many cases, and clients that send raw bytes.
 
 use std::{
-    io::{Read, Write},
-    net::{Shutdown, SocketAddr, TcpStream},
+    io::Write,
+    net::{Shutdown, SocketAddr},
     rc::Rc,
     sync::mpsc::{Receiver, Sender, channel},
     thread::JoinHandle,
@@ -12,6 +12,8 @@ use std::{
 use futures_lite::future::{block_on, or};
 use smol::{LocalExecutor, channel as messages};
 use solder::http::*;
+
+use crate::support::http::Connection;
 
 /// Longer than any step takes on a slow machine. A step that reaches this timeout has failed.
 pub(crate) const LONG: Duration = Duration::from_secs(20);
@@ -51,18 +53,15 @@ impl Server {
         Server::start(Options { limits, ..Options::default() })
     }
 
-    pub(crate) fn connect(&self) -> Client {
-        let stream = TcpStream::connect(self.address).expect("the server listens");
-        stream.set_read_timeout(Some(LONG)).expect("a timeout");
-        stream.set_write_timeout(Some(LONG)).expect("a timeout");
-        Client { stream }
+    pub(crate) fn connect(&self) -> Connection {
+        Connection::open(self.address).expect("the server listens")
     }
 
     /// Sends everything, closes the sending direction, and returns all answers. A server that refuses the connection may have closed
     /// it before.
     pub(crate) fn ask(&self, request: &[u8]) -> String {
         let mut client = self.connect();
-        let _ = client.stream.write_all(request).and_then(|()| client.stream.shutdown(Shutdown::Write));
+        let _ = client.socket().write_all(request).and_then(|()| client.socket().shutdown(Shutdown::Write));
         client.rest()
     }
 
@@ -89,62 +88,6 @@ impl Drop for Server {
             self.stop();
         }
     }
-}
-
-/// One connection to a server.
-pub(crate) struct Client {
-    pub(crate) stream: TcpStream,
-}
-
-impl Client {
-    pub(crate) fn send(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).expect("the server reads");
-    }
-
-    /// Reads exactly this many bytes.
-    pub(crate) fn read(&mut self, bytes: usize) -> Vec<u8> {
-        let mut answer = vec![0; bytes];
-        self.stream.read_exact(&mut answer).expect("an answer");
-        answer
-    }
-
-    /// Reads up to and including `end`.
-    pub(crate) fn read_to(&mut self, end: &str) -> String {
-        let mut answer = String::new();
-        while !answer.ends_with(end) {
-            let byte = self.read(1)[0];
-            answer.push(char::from(byte));
-        }
-        answer
-    }
-
-    /// Reads an answer with a Content-Length, head and body.
-    pub(crate) fn answer(&mut self) -> String {
-        let head = self.read_to("\r\n\r\n");
-        let length = header(&head, "Content-Length").map_or(0, |length| length.parse().expect("a number"));
-        head + &String::from_utf8_lossy(&self.read(length))
-    }
-
-    /// Reads to the end of the connection. A reset counts as an end.
-    pub(crate) fn rest(&mut self) -> String {
-        let mut answer = Vec::new();
-        let mut piece = [0; 4096];
-        loop {
-            match self.stream.read(&mut piece) {
-                Ok(0) => break,
-                Ok(bytes) => answer.extend_from_slice(&piece[..bytes]),
-                Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => break,
-                Err(error) => panic!("{error} after {:?}", String::from_utf8_lossy(&answer)),
-            }
-        }
-        String::from_utf8_lossy(&answer).into_owned()
-    }
-}
-
-pub(crate) fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
-    head.lines()
-        .find_map(|line| line.split_once(": ").filter(|(found, _)| *found == name))
-        .map(|(_, value)| value)
 }
 
 /// Removes the headers that every answer has.
@@ -270,15 +213,6 @@ async fn describe(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         exchange.header("X-Test").map(String::from_utf8_lossy)
     );
     exchange.reply(TEXT, text.as_bytes()).await
-}
-
-/// Waits until the condition is true.
-pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_so() {
-        assert!(start.elapsed() < LONG, "never: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 /// For WebSocket clients.

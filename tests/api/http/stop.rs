@@ -4,7 +4,7 @@ use std::{net::TcpStream, time::Duration};
 
 use solder::http::*;
 
-use crate::api::http::server::*;
+use super::server::*;
 
 #[test]
 fn requests_under_way_are_answered() {
@@ -14,12 +14,12 @@ fn requests_under_way_are_answered() {
     let mut fresh = server.connect();
     let mut half = server.connect();
     let mut watcher = server.connect();
-    watcher.send(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    watcher.write(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n");
     watcher.read_to("watching\n\r\n");
-    idle.send(b"GET /ignore HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    idle.write(b"GET /ignore HTTP/1.1\r\nHost: localhost\r\n\r\n");
     idle.answer();
-    half.send(b"GET /ign");
-    slow.send(b"GET /slow HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    half.write(b"GET /ign");
+    slow.write(b"GET /slow HTTP/1.1\r\nHost: localhost\r\n\r\n");
     std::thread::sleep(Duration::from_millis(50));
     let took = server.stop();
     assert!(took < LONG / 4, "stopped after {took:?}");
@@ -37,7 +37,7 @@ fn an_endless_request_is_cut_off() {
     let limits = Limits { stop_timeout: Duration::from_millis(200), ..Limits::default() };
     let mut server = Server::with_limits(limits);
     let mut client = server.connect();
-    client.send(b"GET /flood HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    client.write(b"GET /flood HTTP/1.1\r\nHost: localhost\r\n\r\n");
     client.read(1000);
     let took = server.stop();
     assert!(took >= Duration::from_millis(200) && took < LONG / 4, "stopped after {took:?}");

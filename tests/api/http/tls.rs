@@ -16,7 +16,8 @@ use solder::{
     tls::{Listening, NO_CLOCK, Trust},
 };
 
-use crate::api::http::server::{LONG, Server, header};
+use super::server::{LONG, Server};
+use crate::support::http::raw_header;
 
 const GOOD: &[u8] = b"GET /ignore HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
@@ -41,7 +42,7 @@ fn session() -> ClientConnection {
 }
 
 fn connect(server: &Server) -> Secure {
-    StreamOwned::new(session(), server.connect().stream)
+    StreamOwned::new(session(), server.connect().socket().try_clone().expect("a descriptor"))
 }
 
 /// An answer with a Content-Length: its head and its body.
@@ -52,7 +53,7 @@ fn answer(stream: &mut Secure) -> (String, Vec<u8>) {
         head.push(byte[0]);
     }
     let head = String::from_utf8(head).expect("text");
-    let length = header(&head, "Content-Length").map_or(0, |length| length.parse().expect("a number"));
+    let length = raw_header(&head, "Content-Length").map_or(0, |length| length.parse().expect("a number"));
     let mut body = vec![0; length];
     stream.read_exact(&mut body).expect("a body");
     (head, body)
@@ -123,9 +124,9 @@ fn half_open_handshakes() {
         // Nothing, a part, all of the first message, or something else.
         match place % 4 {
             0 => {}
-            1 => client.send(&hello[..hello.len() / 2]),
-            2 => client.send(&hello),
-            _ => client.send(b"\x16\x03\x01\x00\x05hello"),
+            1 => client.write(&hello[..hello.len() / 2]),
+            2 => client.write(&hello),
+            _ => client.write(b"\x16\x03\x01\x00\x05hello"),
         }
     }
     let begun = Instant::now();

@@ -10,7 +10,8 @@ use async_tungstenite::{
 use futures_lite::StreamExt;
 use solder::http::*;
 
-use crate::api::http::server::*;
+use super::server::*;
+use crate::support::http::Connection;
 
 type Socket = WebSocketStream<Async<TcpStream>>;
 
@@ -92,14 +93,14 @@ fn an_incomplete_message_does_not_delay_the_end() {
     let server = Server::with_limits(limits);
     let mut client = handshake(&server);
     // A text frame of 100 bytes, masked with zeros. Only three of them are sent.
-    client.send(b"\x81\xe4\0\0\0\0abc");
+    client.write(b"\x81\xe4\0\0\0\0abc");
     assert_eq!(client.rest(), "");
 }
 
 /// A handshake by hand, with the example of RFC 6455 section 1.3.
-fn handshake(server: &Server) -> Client {
+fn handshake(server: &Server) -> Connection {
     let mut client = server.connect();
-    client.send(
+    client.write(
         b"GET /websocket HTTP/1.1\r\nHost: localhost\r\nUpgrade: WebSocket\r\nConnection: keep-alive, Upgrade\r\n\
         Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n\x81\x82\0\0\0\0hi",
     );
@@ -126,7 +127,7 @@ fn invalid_frames_end_the_connection() {
         b"\x81\xff\xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\0",
     ] {
         let mut client = handshake(&server);
-        client.send(frame);
+        client.write(frame);
         client.rest();
     }
 }

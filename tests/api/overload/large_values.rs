@@ -10,13 +10,15 @@ use std::{
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{support::{
-        cgroup::Cgroup,
-        client::{b64, prefix_end},
-        follower::Follower,
-        http::{Connection, Request},
-        server::{Server, free_address, is_etcd},
-    }, api::overload::{alone, witness::Witness}};
+use super::{alone, witness::Witness};
+use crate::support::{
+    cgroup::Cgroup,
+    client::{b64, prefix_end},
+    follower::Follower,
+    http::{Connection, Request},
+    server::{Server, free_address, is_etcd},
+    skip,
+};
 
 const CLIENTS: usize = 256;
 const VALUE_BYTES: usize = 1_400_000;
@@ -41,8 +43,10 @@ struct Board {
 impl Board {
     fn start() -> Board {
         let group = Cgroup::with_memory(GROUP_BYTES);
-        if group.is_none() {
-            eprintln!("NO CONTROL GROUP can be made here: only the server's own memory is measured");
+        if group.is_none() && skip::require_root("for a control group") {
+            skip::unsupported(
+                "the kernel provides no control group, so only the server's own memory is measured",
+            );
         }
         let home = TempDir::new().expect("a temporary directory");
         let runner = group.as_ref().map(Cgroup::runner).unwrap_or_default();
@@ -165,7 +169,9 @@ fn watchers_that_do_not_read_beside_clients_that_do() {
     let watchers: Vec<Connection> = (0..CLIENTS)
         .map(|_| {
             let mut connection = Connection::open(address).expect("it accepts");
-            connection.send(&Request::post("/v3/watch", create.as_bytes())).expect("room in the socket");
+            connection
+                .write_request(&Request::post("/v3/watch", create.as_bytes()))
+                .expect("room in the socket");
             connection
         })
         .collect();

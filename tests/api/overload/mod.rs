@@ -2,11 +2,6 @@
 //!
 //! The limits are for the anonymous memory of the whole process (`RssAnon`), which a board would have to provide.
 
-use crate::support;
-
-mod large_values;
-mod witness;
-
 use std::{
     io::{ErrorKind, Read, Write},
     net::TcpStream,
@@ -18,12 +13,18 @@ use std::{
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
-use crate::{support::{
-        client::{b64, prefix_end},
-        follower::Follower,
-        http::{Connection, PATIENCE, Request},
-        server::{Server, is_etcd},
-    }, api::overload::witness::Witness};
+use super::overload::witness::Witness;
+use crate::support::{
+    self,
+    client::{b64, prefix_end},
+    follower::Follower,
+    http::{Connection, PATIENCE, Request},
+    server::{Server, is_etcd},
+    skip,
+};
+
+mod large_values;
+mod witness;
 
 /// The memory of a server at work with a few clients, including what the allocator keeps.
 const ITSELF_BYTES: u64 = 12 << 20;
@@ -149,7 +150,7 @@ fn json_nested_100_000_deep() {
     /// As deep as fits into a request.
     const DEPTH_TXN: usize = 30_000;
     if is_etcd() {
-        return crate::support::net::loudly("SKIPPED: etcd ends itself at such a document");
+        return skip::unsupported("etcd exits on such a document");
     }
     let server = Server::fresh();
     let witness = Witness::new(&server);
@@ -227,7 +228,7 @@ fn stuck_watchers(watchers: u64, puts: usize, value_bytes: usize) {
     let mut sockets = Vec::new();
     for _ in 0..watchers {
         let mut connection = Connection::open_narrow(server.address()).expect("it accepts");
-        connection.send(&Request::post("/v3/watch", create.as_bytes())).expect("room in the socket");
+        connection.write_request(&Request::post("/v3/watch", create.as_bytes())).expect("room in the socket");
         sockets.push(connection);
     }
     // Once the last watch is created, all are. (The other answers stay unread.)
@@ -272,7 +273,9 @@ fn slow_readers_of_a_big_range() {
     let mut readers = Vec::new();
     for _ in 0..READERS {
         let mut connection = Connection::open_narrow(server.address()).expect("it accepts");
-        connection.send(&Request::post("/v3/kv/range", request.as_bytes())).expect("room in the socket");
+        connection
+            .write_request(&Request::post("/v3/kv/range", request.as_bytes()))
+            .expect("room in the socket");
         readers.push(connection);
     }
     let began = Instant::now();

@@ -35,7 +35,7 @@ impl Witness {
                 let there = client.get(b"behaved").expect("a client that behaves is served");
                 assert_eq!(there.rows[0].value, value);
                 times.push(start.elapsed() / 2);
-                thread::sleep(Duration::from_millis(2));
+                thread::sleep(Duration::from_millis(10));
             }
             times
         });

@@ -8,10 +8,13 @@ use std::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::{support::{
-        client::{Client, Trouble},
-        server::is_etcd,
-    }, cluster::faults::boards::{Cluster, PATIENCE, name, until_written}};
+use super::boards::until_written;
+use crate::support::{
+    client::{Client, Trouble},
+    cluster::{Cluster, name},
+    server::is_etcd,
+    wait::TIMEOUT,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -101,13 +104,17 @@ impl Fault {
 impl Cluster {
     /// Causes the fault. Lasting ones stay until `heal`. Returns false if this machine cannot do it.
     pub(crate) fn inflict(&mut self, fault: Fault, rng: &mut fastrand::Rng) -> bool {
-        let one = rng.usize(self.members());
+        let one = rng.usize(..self.size());
         match fault {
-            Fault::IsolateLeader => self.isolate(self.leader()),
+            Fault::IsolateLeader => self.isolate(self.newest_leader()),
             Fault::IsolateOne => self.isolate(one),
             Fault::Split => self.split(rng),
-            Fault::MuteLeader => self.silence(self.leader(), |net, leader, other| net.cut(leader, other)),
-            Fault::DeafLeader => self.silence(self.leader(), |net, leader, other| net.cut(other, leader)),
+            Fault::MuteLeader => {
+                self.silence(self.newest_leader(), |net, leader, other| net.cut(leader, other))
+            }
+            Fault::DeafLeader => {
+                self.silence(self.newest_leader(), |net, leader, other| net.cut(other, leader))
+            }
             Fault::OneWays => self.pairs(|net, from, to| {
                 if rng.u8(..3) == 0 {
                     net.cut(from, to);
@@ -118,28 +125,28 @@ impl Cluster {
                     net.cut_both(one, other);
                 }
             }),
-            Fault::UnplugLeader => self.net.unplug(self.leader()),
-            Fault::UnplugOne => self.net.unplug(one),
-            Fault::NarrowLeader => return self.net.narrow(self.leader(), "512kbit"),
+            Fault::UnplugLeader => self.net().unplug(self.newest_leader()),
+            Fault::UnplugOne => self.net().unplug(one),
+            Fault::NarrowLeader => return self.net().narrow(self.newest_leader(), "512kbit"),
             Fault::Disturb => {
-                if !self.members().all(|member| self.net.disturb(member)) {
+                if !(0..self.size()).all(|member| self.net().disturb(member)) {
                     self.flap(rng);
                 }
             }
             Fault::KillOne => self.boards[one].kill(),
             Fault::KillLeader => {
-                let leader = self.leader();
+                let leader = self.newest_leader();
                 self.boards[leader].kill();
             }
             Fault::KillAll => self.boards.iter_mut().for_each(|board| board.kill()),
-            Fault::PauseLeader => self.boards[self.leader()].signal(Signal::STOP),
+            Fault::PauseLeader => self.boards[self.newest_leader()].signal(Signal::STOP),
             Fault::PauseOne if self.boards[one].runs() => self.boards[one].signal(Signal::STOP),
             Fault::PauseOne => (),
-            Fault::Return => self.set_going(),
+            Fault::Return => self.resume_all(),
             Fault::Rolling => self.restart_each(),
             Fault::MoveLeader => self.move_leader(one),
-            Fault::FarBehind => self.leave_behind(self.all_but(self.leader())[0]),
-            Fault::Replace => self.replace(self.all_but(self.leader())[0], rng.bool()),
+            Fault::FarBehind => self.leave_behind(self.all_but(self.newest_leader())[0]),
+            Fault::Replace => self.replace(self.all_but(self.newest_leader())[0], rng.bool()),
             Fault::Retire => self.retire(one, rng.bool()),
         }
         true
@@ -147,7 +154,7 @@ impl Cluster {
 
     /// Ends all faults, and waits until all members serve.
     pub(crate) fn heal(&mut self) {
-        self.net.mend_all();
+        self.net().mend_all();
         self.launch_all();
     }
 
@@ -156,40 +163,40 @@ impl Cluster {
     }
 
     fn silence(&self, member: usize, cut: impl Fn(&crate::support::net::Net, usize, usize)) {
-        self.all_but(member).into_iter().for_each(|other| cut(&self.net, member, other));
+        self.all_but(member).into_iter().for_each(|other| cut(&self.net(), member, other));
     }
 
     fn split(&self, rng: &mut fastrand::Rng) {
-        let mut order: Vec<usize> = self.members().collect();
+        let mut order: Vec<usize> = self.all();
         rng.shuffle(&mut order);
         let (left, right) = order.split_at(rng.usize(1..order.len()));
-        left.iter().for_each(|one| right.iter().for_each(|other| self.net.cut_both(*one, *other)));
+        left.iter().for_each(|one| right.iter().for_each(|other| self.net().cut_both(*one, *other)));
     }
 
     fn pairs(&self, mut each: impl FnMut(&crate::support::net::Net, usize, usize)) {
-        for from in self.members() {
-            self.all_but(from).into_iter().for_each(|to| each(&self.net, from, to));
+        for from in self.all() {
+            self.all_but(from).into_iter().for_each(|to| each(&self.net(), from, to));
         }
     }
 
     /// For a kernel that cannot drop packets: short cuts, one after the other.
     fn flap(&self, rng: &mut fastrand::Rng) {
         for _ in 0..20 {
-            let from = rng.usize(self.members());
+            let from = rng.usize(..self.size());
             let to = self.all_but(from)[rng.usize(..self.boards.len() - 1)];
-            self.net.cut(from, to);
+            self.net().cut(from, to);
             thread::sleep(Duration::from_millis(rng.u64(10..120)));
-            self.net.mend(from, to);
+            self.net().mend(from, to);
         }
     }
 
     pub(crate) fn restart_each(&mut self) {
-        for member in self.members() {
+        for member in self.all() {
             if self.boards[member].runs() {
                 let status = self.boards[member].terminate();
                 // etcd ends itself with the same signal.
                 let is_good = status.success() || is_etcd();
-                assert!(is_good, "{} stopped: {status}\n{}", name(member), self.last_words());
+                assert!(is_good, "{} stopped: {status}\n{}", name(member), self.log_tails());
             }
             self.launch_all();
         }
@@ -198,10 +205,10 @@ impl Cluster {
     /// Kills the member, and writes until the other logs no longer have what it needs.
     pub(crate) fn leave_behind(&mut self, member: usize) {
         self.boards[member].kill();
-        let mut client = self.boards[self.leader()].client();
+        let mut client = self.boards[self.newest_leader()].client();
         for number in 0..BALLAST_BYTES >> 15 {
             let key = format!("ballast/{}", number % 50);
-            client.until(PATIENCE, |client| client.put(key.as_bytes(), &[b'.'; 1 << 15]));
+            client.until(TIMEOUT, |client| client.put(key.as_bytes(), &[b'.'; 1 << 15]));
         }
     }
 
@@ -209,8 +216,8 @@ impl Cluster {
     pub(crate) fn replace(&mut self, member: usize, as_learner: bool) {
         let id = self.status_in_time(member).id;
         self.boards[member].kill();
-        until_written(&self.addresses_but(member), PATIENCE)
-            .unwrap_or_else(|why| panic!("{why}\n{}", self.last_words()));
+        until_written(&self.addresses_but(member), TIMEOUT)
+            .unwrap_or_else(|why| panic!("{why}\n{}", self.log_tails()));
         self.ask_but(member, "member/remove", &json!({"ID": id.to_string()}), "not found");
         self.add_anew(member, id, as_learner);
     }
@@ -219,10 +226,10 @@ impl Cluster {
     fn retire(&mut self, member: usize, as_learner: bool) {
         let id = self.status_in_time(member).id;
         self.ask_but(member, "member/remove", &json!({"ID": id.to_string()}), "not found");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while self.boards[member].ended().is_none() {
             let late = Instant::now() > deadline;
-            assert!(!late, "{} still runs after its removal\n{}", name(member), self.last_words());
+            assert!(!late, "{} still runs after its removal\n{}", name(member), self.log_tails());
             thread::sleep(Duration::from_millis(20));
         }
         self.add_anew(member, id, as_learner);
@@ -230,16 +237,16 @@ impl Cluster {
 
     fn add_anew(&mut self, member: usize, before: u64, as_learner: bool) {
         fs::remove_dir_all(self.boards[member].data_dir()).expect("it is there");
-        let add = json!({"peerURLs": [self.peer_url(member)], "isLearner": as_learner});
+        let add = json!({"peerURLs": [self.peer(member)], "isLearner": as_learner});
         self.ask_but(member, "member/add", &add, "already exists");
-        self.join(member);
+        self.configure(member, &self.all(), &["--initial-cluster-state=existing"]);
         self.boards[member].launch();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let id = loop {
             if let Some(status) = self.status(member) {
                 break status.id;
             }
-            assert!(Instant::now() < deadline, "{} does not serve\n{}", name(member), self.last_words());
+            assert!(Instant::now() < deadline, "{} does not serve\n{}", name(member), self.log_tails());
             thread::sleep(Duration::from_millis(20));
         };
         assert_ne!(id, before, "{} came back under its old id", name(member));
@@ -254,7 +261,7 @@ impl Cluster {
     /// unnoticed.
     fn ask_but(&self, member: usize, what: &str, ask: &Value, done: &str) {
         let addresses = self.addresses_but(member);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for address in addresses.iter().cycle() {
             let mut client = Client::new(*address).patient_for(Duration::from_secs(10));
             match client.call(&format!("/v3/cluster/{what}"), ask) {
@@ -262,7 +269,7 @@ impl Cluster {
                 Err(Trouble::Refused { message, .. }) if message.ends_with(done) => return,
                 Err(why) => {
                     let late = Instant::now() > deadline;
-                    assert!(!late, "{what}: {why:?}\n{}", self.last_words());
+                    assert!(!late, "{what}: {why:?}\n{}", self.log_tails());
                 }
             }
             thread::sleep(Duration::from_millis(50));
@@ -272,7 +279,7 @@ impl Cluster {
     /// If that member cannot take over, nothing happens.
     fn move_leader(&self, to: usize) {
         let Some(target) = self.status(to) else { return };
-        let mut client = self.boards[self.leader()].client().patient_for(Duration::from_secs(2));
+        let mut client = self.boards[self.newest_leader()].client().patient_for(Duration::from_secs(2));
         let ask = json!({"targetID": target.id.to_string()});
         let _ = client.call("/v3/maintenance/transfer-leadership", &ask);
     }

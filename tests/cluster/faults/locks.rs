@@ -18,11 +18,20 @@ use std::{
 
 use serde_json::json;
 
-use crate::{support::{
-        client::{Client, Trouble, b64, number, prefix_end, revision, unb64},
-        net::loudly,
-        runner,
-    }, cluster::faults::{QUICK, asked, boards::{Cluster, PATIENCE}, faults::{Fault, a_while}, knobs::Knobs, story::Ending}};
+use super::{
+    QUICK, asked,
+    boards::start_cluster,
+    faults::{Fault, a_while},
+    knobs::Knobs,
+    story::Ending,
+};
+use crate::support::{
+    client::{Client, Trouble, b64, number, prefix_end, revision, unb64},
+    cluster::Cluster,
+    runner,
+    skip::print_uncaptured,
+    wait::TIMEOUT,
+};
 
 const CLIENTS: u64 = 5;
 const QUEUE: &[u8] = b"door/";
@@ -53,7 +62,7 @@ fn a_lock_has_one_holder_at_a_time() {
         Contender::new(addresses, seed, &seen, stop).run();
     };
     if let Some(cluster) = while_leaders_fail("a_lock_has_one_holder_at_a_time", contend) {
-        seen.judge(&mut cluster.boards[cluster.leader()].client());
+        seen.judge(&mut cluster.boards[cluster.newest_leader()].client());
     }
 }
 
@@ -86,7 +95,7 @@ fn commands_with_a_lock_do_not_overlap() {
     let revisions: Vec<i64> = text.lines().map(|line| line.parse().expect("a revision")).collect();
     let mixed = revisions.windows(2).find(|pair| pair[0] > pair[1]);
     assert!(mixed.is_none(), "two commands had the lock at a time: {mixed:?} in {revisions:?}");
-    loudly(&format!("{} lines of commands", revisions.len()));
+    print_uncaptured(&format!("{} lines of commands", revisions.len()));
     assert!(revisions.len() > 10, "hardly any command got the lock");
 }
 
@@ -95,9 +104,9 @@ fn while_leaders_fail(
     test: &str,
     client: impl Fn(&[SocketAddr], u64, &AtomicBool) + Sync,
 ) -> Option<Cluster> {
-    let mut cluster = Cluster::start(3, Knobs::plain(&QUICK))?;
+    let mut cluster = start_cluster(3, Knobs::plain(&QUICK))?;
     let seed = asked("SEED").unwrap_or_else(|| fastrand::u64(..));
-    loudly(&format!("again with SEED={seed} cargo test --test cluster {test}"));
+    print_uncaptured(&format!("again with SEED={seed} cargo test --test integration {test}"));
     let (stop, addresses) = (AtomicBool::new(false), cluster.addresses());
     thread::scope(|scope| {
         let _ending = Ending(&stop);
@@ -241,11 +250,11 @@ impl Seen {
                 "key": b64(QUEUE), "range_end": b64(&prefix_end(QUEUE)), "revision": at.to_string(),
                 "sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1,
             });
-            let rows = client.until(PATIENCE, |client| client.range(&oldest)).rows;
+            let rows = client.until(TIMEOUT, |client| client.range(&oldest)).rows;
             let holder = rows.first().map(|row| String::from_utf8_lossy(&row.key).into_owned());
             assert_eq!(holder.as_deref(), Some(&*String::from_utf8_lossy(key)), "at revision {at}");
         }
-        let mut writes = client.until(PATIENCE, |client| client.prefix(WRITES)).rows;
+        let mut writes = client.until(TIMEOUT, |client| client.prefix(WRITES)).rows;
         writes.sort_by_key(|row| row.modified);
         // `written/000000000017/3`: the first number is the fencing revision.
         let keys: Vec<_> = writes.iter().map(|row| String::from_utf8_lossy(&row.key)).collect();
@@ -253,7 +262,7 @@ impl Seen {
         let mixed = keys.windows(2).find(|pair| fence(&pair[0]) > fence(&pair[1]));
         assert!(mixed.is_none(), "two had the lock at a time: {mixed:?}");
         let (late, expired) = (self.late.into_inner(), self.expired.into_inner());
-        loudly(&format!(
+        print_uncaptured(&format!(
             "{} times the lock, {} writes, {late} came too late, {expired} leases ended while they waited",
             granted.len(),
             writes.len()

@@ -12,7 +12,6 @@
 //! The tests need root and `ip`. Without them, they print a message and test nothing. `SEED=..` repeats the actions (not their
 //! results), and `ROUNDS=..` is for long runs. `SOLDER_UNDER_TEST=/usr/bin/etcd` checks the tests themselves.
 
-
 mod boards;
 mod bulk;
 mod faults;
@@ -26,7 +25,7 @@ mod story;
 
 use std::env;
 
-use crate::support::net::loudly;
+use crate::support::skip::print_uncaptured;
 
 /// Short timeouts, so that a test has many elections.
 const QUICK: [&str; 2] = ["--heartbeat-interval=50", "--election-timeout=500"];
@@ -38,7 +37,9 @@ fn asked(name: &str) -> Option<u64> {
 fn by_chance(test: &str, members: usize, rounds: u64) {
     let (rounds, seed) =
         (asked("ROUNDS").unwrap_or(rounds), asked("SEED").unwrap_or_else(|| fastrand::u64(..)));
-    loudly(&format!("{test}: again with SEED={seed} ROUNDS={rounds} cargo test --test cluster {test}"));
+    print_uncaptured(&format!(
+        "{test}: again with SEED={seed} ROUNDS={rounds} cargo test --test integration {test}"
+    ));
     story::by_chance(members, seed, rounds, &QUICK);
 }
 

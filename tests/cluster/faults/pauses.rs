@@ -10,7 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{support::client::Client, cluster::faults::{boards::Cluster, story::Ending}};
+use super::story::Ending;
+use crate::support::{client::Client, cluster::Cluster};
 
 const WRITERS: usize = 4;
 

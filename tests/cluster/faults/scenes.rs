@@ -7,11 +7,21 @@ use std::{
 
 use serde_json::json;
 
-use crate::{support::{
-        client::{Client, b64},
-        disk::SmallDisk,
-        net::loudly,
-    }, cluster::faults::{QUICK, asked, boards::{Cluster, PATIENCE, until_written}, knobs::Knobs, pauses::{longest_pause, median}, slow_disk::SlowDisk, story::Story}};
+use super::{
+    QUICK, asked,
+    boards::{start_cluster, stopped_cluster, until_written},
+    knobs::Knobs,
+    pauses::{longest_pause, median},
+    slow_disk::SlowDisk,
+    story::Story,
+};
+use crate::support::{
+    client::{Client, b64},
+    cluster::Cluster,
+    disk::SmallDisk,
+    skip::print_uncaptured,
+    wait::TIMEOUT,
+};
 
 /// The leader's kernel reports its end, so no timeout is needed.
 #[test]
@@ -25,40 +35,40 @@ fn writes_go_on_soon_after_the_leader_is_killed() {
 #[test]
 fn writes_go_on_soon_after_the_leader_vanishes() {
     writes_go_on("the leader's wire pulled", Duration::from_secs(4), |cluster, leader| {
-        cluster.net.unplug(leader);
+        cluster.net().unplug(leader);
     });
 }
 
 /// Uses etcd's default timeouts. `ROUNDS=9` gives a meaningful median.
 fn writes_go_on(what: &str, time_max: Duration, lose: impl Fn(&mut Cluster, usize)) {
-    let Some(mut cluster) = Cluster::start(3, Knobs::plain(&[])) else { return };
+    let Some(mut cluster) = start_cluster(3, Knobs::plain(&[])) else { return };
     let mut times = Vec::new();
     for _ in 0..asked("ROUNDS").unwrap_or(3) {
-        let leader = cluster.leader();
+        let leader = cluster.newest_leader();
         let others = cluster.addresses_but(leader);
         // On a machine with other work, every write takes longer.
         let usual: Vec<Duration> =
-            (0..5).map(|_| until_written(&others, PATIENCE).expect("it serves")).collect();
+            (0..5).map(|_| until_written(&others, TIMEOUT).expect("it serves")).collect();
         lose(&mut cluster, leader);
-        let time = until_written(&others, PATIENCE);
-        let time = time.unwrap_or_else(|why| panic!("{why}\n{}", cluster.last_words()));
+        let time = until_written(&others, TIMEOUT);
+        let time = time.unwrap_or_else(|why| panic!("{why}\n{}", cluster.log_tails()));
         times.push(time.saturating_sub(20 * median(usual)));
         cluster.heal();
         // Waits until all members follow the leader again.
-        until_written(&cluster.addresses(), PATIENCE).expect("it serves");
+        until_written(&cluster.addresses(), TIMEOUT).expect("it serves");
         thread::sleep(Duration::from_millis(1500));
     }
     // On a busy machine an election may have to be repeated. A fault would delay all of them.
     let best = times.iter().min().copied().expect("some");
-    loudly(&format!("{what}: written again after {:?} (median), {best:?} (best)", median(times)));
-    assert!(best < time_max, "{best:?}\n{}", cluster.last_words());
+    print_uncaptured(&format!("{what}: written again after {:?} (median), {best:?} (best)", median(times)));
+    assert!(best < time_max, "{best:?}\n{}", cluster.log_tails());
 }
 
 #[test]
 fn a_rolling_restart_hardly_interrupts_writes() {
     // A leader that stops hands over, which takes far less than this timeout, on a busy machine too.
     let timeouts = ["--heartbeat-interval=500", "--election-timeout=5000"];
-    let Some(mut cluster) = Cluster::start(3, Knobs::plain(&timeouts)) else { return };
+    let Some(mut cluster) = start_cluster(3, Knobs::plain(&timeouts)) else { return };
     let mut restart = || {
         longest_pause(&mut cluster, |cluster| {
             thread::sleep(Duration::from_millis(500));
@@ -68,17 +78,17 @@ fn a_rolling_restart_hardly_interrupts_writes() {
     };
     // A busy machine may cause a pause by itself, but hardly three times.
     let pauses: Vec<Duration> = (0..3).map(|_| restart()).take_while(|pause| pause.as_secs() >= 4).collect();
-    assert!(pauses.len() < 3, "{pauses:?}\n{}", cluster.last_words());
+    assert!(pauses.len() < 3, "{pauses:?}\n{}", cluster.log_tails());
 }
 
 /// The other logs no longer have what the member needs. It gets the leader's store, under load, and its watchers miss nothing.
 #[test]
 fn a_member_far_behind_catches_up() {
-    let Some(mut cluster) = Cluster::start(3, Knobs::plain(&QUICK)) else { return };
+    let Some(mut cluster) = start_cluster(3, Knobs::plain(&QUICK)) else { return };
     let story = Story::begin(&cluster, 1);
     story.under_load(&mut cluster, |cluster| {
         for round in 0..3 {
-            let one = cluster.all_but(cluster.leader())[0];
+            let one = cluster.all_but(cluster.newest_leader())[0];
             cluster.leave_behind(one);
             cluster.launch_all();
             // In the last round the member is killed while it catches up.
@@ -95,7 +105,7 @@ fn a_member_far_behind_catches_up() {
 #[test]
 fn a_cluster_survives_a_full_disk_on_one_member() {
     let hungry = ["--flush-interval=50ms", "--pending-bytes-max=262144", "--wal-segment-bytes=2097152"];
-    let Some(mut cluster) = Cluster::lay(3, Knobs::plain(&[&QUICK[..], &hungry].concat())) else { return };
+    let Some(mut cluster) = stopped_cluster(3, Knobs::plain(&[&QUICK[..], &hungry].concat())) else { return };
     let Some(disk) = SmallDisk::mount(64 << 20) else { return };
     cluster.keep_data_on(0, disk.path());
     cluster.launch_all();
@@ -110,11 +120,11 @@ fn a_cluster_survives_a_full_disk_on_one_member() {
             });
             disk.free();
             let alarms = cluster.disarm();
-            loudly(&format!(
+            print_uncaptured(&format!(
                 "no room at one, which leads: {leads}: nothing was written for {pause:?}, {alarms} alarms"
             ));
-            until_written(&cluster.addresses(), PATIENCE)
-                .unwrap_or_else(|why| panic!("leads {leads}: {why}\n{}", cluster.last_words()));
+            until_written(&cluster.addresses(), TIMEOUT)
+                .unwrap_or_else(|why| panic!("leads {leads}: {why}\n{}", cluster.log_tails()));
         }
     });
     story.judge(&cluster);
@@ -135,7 +145,7 @@ fn grow(client: &mut Client, leads: bool) {
 
 #[test]
 fn a_slow_disk_at_the_leader_loses_nothing() {
-    let Some(mut cluster) = Cluster::lay(3, Knobs::plain(&QUICK)) else { return };
+    let Some(mut cluster) = stopped_cluster(3, Knobs::plain(&QUICK)) else { return };
     let Some(disk) = SlowDisk::mount() else { return };
     cluster.keep_data_on(0, &disk.path());
     cluster.launch_all();
@@ -147,7 +157,7 @@ fn a_slow_disk_at_the_leader_loses_nothing() {
             let stutter = disk.stutter(Duration::from_millis(still));
             thread::sleep(Duration::from_secs(2));
             let others = &cluster.addresses()[1..];
-            until_written(others, PATIENCE).unwrap_or_else(|why| panic!("{why}\n{}", cluster.last_words()));
+            until_written(others, TIMEOUT).unwrap_or_else(|why| panic!("{why}\n{}", cluster.log_tails()));
             drop(stutter);
         }
     });
@@ -159,34 +169,36 @@ fn a_slow_disk_at_the_leader_loses_nothing() {
 #[test]
 fn a_cut_link_causes_at_most_one_election() {
     for members in [3, 5] {
-        let Some(mut cluster) = Cluster::start(members, Knobs::plain(&QUICK)) else { return };
-        let leader = cluster.leader();
+        let Some(mut cluster) = start_cluster(members, Knobs::plain(&QUICK)) else { return };
+        let leader = cluster.newest_leader();
         let other = cluster.all_but(leader)[0];
         let before = cluster.status_in_time(leader).term;
         let pause = longest_pause(&mut cluster, |cluster| {
-            cluster.net.cut_both(leader, other);
+            cluster.net().cut_both(leader, other);
             thread::sleep(Duration::from_secs(3));
-            cluster.net.cut(cluster.all_but(leader)[1], other);
+            cluster.net().cut(cluster.all_but(leader)[1], other);
             thread::sleep(Duration::from_secs(2));
-            cluster.net.mend_all();
+            cluster.net().mend_all();
             thread::sleep(Duration::from_millis(500));
         });
-        let after = cluster.status_in_time(cluster.leader()).term;
-        loudly(&format!("{members} members, a pair cut: no write for {pause:?}, terms {before} to {after}"));
-        assert!(after <= before + 2, "terms {before} to {after}\n{}", cluster.last_words());
+        let after = cluster.status_in_time(cluster.newest_leader()).term;
+        print_uncaptured(&format!(
+            "{members} members, a pair cut: no write for {pause:?}, terms {before} to {after}"
+        ));
+        assert!(after <= before + 2, "terms {before} to {after}\n{}", cluster.log_tails());
         // The link was cut for longer than that, so writes went on meanwhile.
-        assert!(pause < Duration::from_secs(5), "{pause:?}\n{}", cluster.last_words());
+        assert!(pause < Duration::from_secs(5), "{pause:?}\n{}", cluster.log_tails());
     }
 }
 
 #[test]
 fn an_isolated_leader_serves_only_serializable_reads() {
-    let Some(mut cluster) = Cluster::start(3, Knobs::plain(&QUICK)) else { return };
-    let leader = cluster.leader();
+    let Some(mut cluster) = start_cluster(3, Knobs::plain(&QUICK)) else { return };
+    let leader = cluster.newest_leader();
     let others = cluster.addresses_but(leader);
     let patient = |time| cluster.boards[leader].client().patient_for(Duration::from_millis(time));
     patient(5000).put(b"k", b"old").expect("it leads");
-    cluster.all_but(leader).into_iter().for_each(|other| cluster.net.cut_both(leader, other));
+    cluster.all_but(leader).into_iter().for_each(|other| cluster.net().cut_both(leader, other));
     let may_be_stale = json!({"key": b64(b"k"), "serializable": true});
     // Before it has noticed its isolation, and afterwards.
     for _ in 0..10 {
@@ -195,7 +207,7 @@ fn an_isolated_leader_serves_only_serializable_reads() {
         assert!(patient(100).put(b"k", b"nobody is told").is_err(), "acknowledged by a minority");
         assert!(patient(100).get(b"k").is_err(), "read at a minority");
     }
-    until_written(&others, PATIENCE).expect("there is a majority");
+    until_written(&others, TIMEOUT).expect("there is a majority");
     let status = cluster.status_in_time(leader);
     assert_eq!(status.leader, 0, "the isolated leader still reports a leader");
     let rows = patient(2000).range(&may_be_stale).expect("a serializable read needs no other member");
@@ -208,32 +220,32 @@ fn an_isolated_leader_serves_only_serializable_reads() {
 /// It has lost its votes, so it must not come back under its old id.
 #[test]
 fn a_member_that_lost_its_disk_is_refused_under_its_old_id() {
-    let Some(mut cluster) = Cluster::start(3, Knobs::plain(&QUICK)) else { return };
-    let lost = cluster.all_but(cluster.leader())[0];
+    let Some(mut cluster) = start_cluster(3, Knobs::plain(&QUICK)) else { return };
+    let lost = cluster.all_but(cluster.newest_leader())[0];
     cluster.boards[lost].kill();
     fs::remove_dir_all(cluster.boards[lost].data_dir()).expect("it is there");
     cluster.boards[lost].launch();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let status = loop {
         if let Some(status) = cluster.boards[lost].ended() {
             break status;
         }
-        assert!(Instant::now() < deadline, "it runs\n{}", cluster.last_words());
+        assert!(Instant::now() < deadline, "it runs\n{}", cluster.log_tails());
         thread::sleep(Duration::from_millis(20));
     };
     assert!(!status.success(), "{status}");
     let words = cluster.boards[lost].log_tail();
     assert!(words.contains("has already been bootstrapped"), "{words}");
-    until_written(&cluster.addresses_but(lost), PATIENCE).expect("there is a majority");
+    until_written(&cluster.addresses_but(lost), TIMEOUT).expect("there is a majority");
 }
 
 /// The board comes back under a new id, as an operator would do it.
 #[test]
 fn a_member_that_lost_its_disk_is_replaced() {
-    let Some(mut cluster) = Cluster::start(3, Knobs::plain(&QUICK)) else { return };
+    let Some(mut cluster) = start_cluster(3, Knobs::plain(&QUICK)) else { return };
     let story = Story::begin(&cluster, 4);
     story.under_load(&mut cluster, |cluster| {
-        for lost in cluster.members() {
+        for lost in cluster.all() {
             cluster.replace(lost, lost == 1);
         }
     });

@@ -14,7 +14,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::support::net::loudly;
+use crate::support::skip;
 
 const BYTES: u64 = 256 << 20;
 
@@ -31,6 +31,8 @@ pub(crate) struct Stutter {
 impl SlowDisk {
     /// A disk that is fast for now. `None`, with a message, if this machine cannot provide one.
     pub(crate) fn mount() -> Option<SlowDisk> {
+        (skip::require_root("to mount a file system") && skip::require_programs(&["mkfs.ext4"]))
+            .then_some(())?;
         let disk = SlowDisk { place: TempDir::new().expect("a temporary directory") };
         let image = disk.place.path().join("image");
         File::create(&image).and_then(|file| file.set_len(BYTES)).expect("a sparse file");
@@ -38,7 +40,7 @@ impl SlowDisk {
         let made = run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image))
             && run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(disk.path()));
         if !made {
-            loudly("SKIPPED: NO SLOW DISK WAS TESTED: there are no loop devices here, or no ext4");
+            skip::unsupported("the kernel cannot mount ext4 on a loop device");
             return None;
         }
         Some(disk)

@@ -12,13 +12,26 @@ use std::{
 
 use solder::types::{KeyRev, Revision};
 
-use crate::{storage::history::clerk::{Book, Clerk, KEYS}, checkers::{
+use super::{
+    boards::{assert_small, start_cluster, until_written},
+    bulk::Bulk,
+    faults::{self, Fault},
+    knobs::Knobs,
+    leases::{self, Keeper},
+};
+use crate::{
+    checkers::{
         linearizable::judge,
         truth::{EMPTY, Event, Truth},
-    }, support::{
+    },
+    storage::history::clerk::{Book, Clerk, KEYS},
+    support::{
+        cluster::Cluster,
         follower::{Change, Follower},
-        net::loudly,
-    }, cluster::faults::{boards::{Cluster, PATIENCE, until_written}, bulk::Bulk, faults::{self, Fault}, knobs::Knobs, leases::{self, Keeper}}};
+        skip::{self, print_uncaptured},
+        wait::TIMEOUT,
+    },
+};
 
 /// Errors that are allowed from a cluster without a leader, or under too much load.
 const EXCUSED: &[&str] = &["future revision", "too many requests", "not leader", "database space exceeded"];
@@ -59,7 +72,7 @@ impl Story {
         Story {
             seed,
             book: Mutex::default(),
-            watches: cluster.members().map(follow).collect(),
+            watches: cluster.all().into_iter().map(follow).collect(),
             stop: AtomicBool::new(false),
             leases_ended: AtomicU64::new(0),
         }
@@ -108,7 +121,7 @@ impl Story {
     /// Once there are no faults and no writes any more, checks that all observations are consistent.
     pub(crate) fn judge(mut self, cluster: &Cluster) {
         let addresses = cluster.addresses();
-        leases::all_end(&mut cluster.boards[cluster.leader()].client());
+        leases::all_end(&mut cluster.boards[cluster.newest_leader()].client());
         let readers = addresses.len() as u64 + ROVING;
         for (number, address) in (readers..).zip(&addresses) {
             Clerk::new(number, &[*address], self.seed).look_at_all(&self.book);
@@ -128,7 +141,7 @@ impl Story {
         let history = self.book.into_inner().expect("no thread panicked").history;
         let calls = history.calls();
         let answered = calls.iter().filter(|call| call.answered.is_some()).count();
-        loudly(&format!(
+        print_uncaptured(&format!(
             "{} calls, {} without an answer, {last} revisions, {} leases seen to end, watches resumed {} times",
             calls.len(),
             calls.len() - answered,
@@ -144,7 +157,7 @@ pub(crate) fn by_chance(members: usize, seed: u64, rounds: u64, args: &[&str]) {
     let mut rng = fastrand::Rng::with_seed(seed);
     let knobs = Knobs::draw(args, &mut rng);
     println!("{knobs:?}");
-    let Some(mut cluster) = Cluster::start(members, knobs) else { return };
+    let Some(mut cluster) = start_cluster(members, knobs) else { return };
     let story = Story::begin(&cluster, seed);
     let (mut bag, mut skipped) = (Vec::new(), BTreeSet::new());
     story.under_load(&mut cluster, |cluster| {
@@ -160,14 +173,14 @@ pub(crate) fn by_chance(members: usize, seed: u64, rounds: u64, args: &[&str]) {
                 }
             }
             cluster.heal();
-            let written = until_written(&cluster.addresses(), PATIENCE);
-            written.unwrap_or_else(|why| panic!("after {what:?}: {why}\n{}", cluster.last_words()));
+            let written = until_written(&cluster.addresses(), TIMEOUT);
+            written.unwrap_or_else(|why| panic!("after {what:?}: {why}\n{}", cluster.log_tails()));
         }
     });
     for fault in skipped {
-        loudly(&format!("SKIPPED: THIS KERNEL CANNOT DO {fault}"));
+        skip::unsupported(&format!("the kernel cannot inject {fault}"));
     }
-    cluster.assert_small();
+    assert_small(&cluster);
     story.judge(&cluster);
 }
 

@@ -5,12 +5,8 @@ use std::{thread, time::Duration};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{
-    commands::ok,
-    post,
-    support::{cluster::Cluster, server::is_etcd},
-    until,
-};
+use super::{commands::ok, post, until};
+use crate::support::{cluster::Cluster, server::skip_on_etcd};
 
 /// The number of voters, as the member at this place knows it.
 fn voters(cluster: &Cluster, place: usize) -> usize {
@@ -38,7 +34,7 @@ fn why_at(cluster: &Cluster, place: usize, id: u64) -> String {
 
 #[test]
 fn an_odd_number_votes_and_dead_voters_are_replaced() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of_one(&["--voters=3", "--replace-after=5s"]);
@@ -98,7 +94,7 @@ fn three_voters_and_a_learner() -> (Cluster, usize, u64) {
 /// Only a leader has connections to learners, so without one nothing is known of them.
 #[test]
 fn learners_are_not_called_lost_for_lack_of_a_leader() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let (mut cluster, _, learner) = three_voters_and_a_learner();
@@ -117,7 +113,7 @@ fn learners_are_not_called_lost_for_lack_of_a_leader() {
 /// The same holds for a new leader, which begins to connect with the learners when it is elected.
 #[test]
 fn a_new_leader_gives_learners_time_to_answer() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let (mut cluster, place, learner) = three_voters_and_a_learner();

@@ -4,13 +4,10 @@ use std::{thread, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::{
-    post, refusal,
-    support::{
-        cluster::{Cluster, id},
-        server::is_etcd,
-    },
-    until,
+use super::{post, refusal, until};
+use crate::support::{
+    cluster::{Cluster, id},
+    server::{is_etcd, scaled, skip_on_etcd},
 };
 
 /// A member counts as healthy once it has been connected for this long, as in etcd.
@@ -27,7 +24,7 @@ fn members(answer: &Value) -> &Vec<Value> {
 #[test]
 fn members_can_be_changed_at_any_member() {
     let cluster = Cluster::of(3);
-    thread::sleep(STEADY);
+    thread::sleep(scaled(STEADY));
     for place in 0..3 {
         let url = format!("http://127.0.0.1:{}", 9 + place);
         let request = json!({"peerURLs": [url], "isLearner": true});
@@ -92,7 +89,7 @@ fn a_change_that_would_cost_the_majority_is_refused() {
         (503, 14, "etcdserver: unhealthy cluster".to_owned()),
         "no member has been connected for long enough"
     );
-    thread::sleep(STEADY);
+    thread::sleep(scaled(STEADY));
     let gone = (0..3).find(|place| *place != leader).expect("a follower");
     let here = (0..3).find(|place| ![leader, gone].contains(place)).expect("another one");
     let ids = [gone, here].map(|place| json!({"ID": cluster.id(place).to_string()}));
@@ -109,13 +106,13 @@ fn a_change_that_would_cost_the_majority_is_refused() {
 
 #[test]
 fn the_leader_itself_is_removed() {
-    if is_etcd() {
+    if skip_on_etcd() {
         // It may stop before it has answered.
         return;
     }
     let mut cluster = Cluster::of(3);
     cluster.client(0).put(b"a", b"1").expect("a put");
-    thread::sleep(STEADY);
+    thread::sleep(scaled(STEADY));
     let leader = cluster.leader();
     let request = json!({"ID": cluster.id(leader).to_string()});
     let (status, left) = change(&cluster, leader, "remove", &request);
@@ -124,5 +121,5 @@ fn the_leader_itself_is_removed() {
     let mut client = cluster.client(other);
     // Requests to the removed member may be lost, and their outcome is unknown.
     client.until(3 * STEADY, |client| client.put(b"a", b"2"));
-    assert!(cluster.ends(leader), "a removed member still runs");
+    cluster.server_mut(leader).wait_for_exit();
 }

@@ -2,10 +2,11 @@
 
 use std::{ops::Range, process::Stdio, thread, time::Duration};
 
-use super::{
-    post,
-    support::{cluster::Cluster, runner, server::is_etcd},
-    until,
+use super::{post, until};
+use crate::support::{
+    cluster::Cluster,
+    runner,
+    server::{is_etcd, skip_on_etcd},
 };
 
 /// Runs a command with the endpoints of all members. Returns status, standard output and standard error.
@@ -144,7 +145,7 @@ fn a_member_is_added_and_removed() {
 
 #[test]
 fn timeouts_are_set_for_all_members() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of(3);

@@ -5,13 +5,10 @@ use std::{net::TcpStream, path::Path};
 use serde_json::Value;
 use solder::store::{Backend, Lmdb, LmdbOptions, Table};
 
-use super::{
-    get, post, refusal,
-    support::{
-        cluster::Cluster,
-        http::{Connection, Request, Stream},
-    },
-    until,
+use super::{get, post, refusal, until};
+use crate::support::{
+    cluster::Cluster,
+    http::{Connection, Request, Stream},
 };
 
 const CORRUPT: &str = "etcdserver: corrupt cluster";
@@ -103,7 +100,7 @@ fn a_member_with_different_data_reports_it_and_answers_no_requests() {
 
 #[test]
 fn members_with_equal_data_raise_no_alarm() {
-    let mut cluster = Cluster::of(3);
+    let cluster = Cluster::of(3);
     let leader = cluster.leader();
     for revision in 2..12 {
         cluster.client(leader).put(b"k", b"1").expect("a put");

@@ -4,15 +4,12 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use super::{
-    ask, get, post, refusal,
-    support::{
-        client::b64,
-        cluster::Cluster,
-        http::{Connection, Request, Stream},
-        server::is_etcd,
-    },
-    until,
+use super::{ask, get, post, refusal, until};
+use crate::support::{
+    client::b64,
+    cluster::Cluster,
+    http::{Connection, Request, Stream},
+    server::is_etcd,
 };
 
 /// Calls to an empty store, in this order. `a`, `b`, `c` are YQ==, Yg==, Yw==.
@@ -97,7 +94,7 @@ fn said(address: SocketAddr, path: &str, body: &str) -> (u16, Value) {
 
 #[test]
 fn every_call_works_at_a_follower_as_at_the_leader() {
-    let mut clusters = [Cluster::of(3), Cluster::of(3)];
+    let clusters = [Cluster::of(3), Cluster::of(3)];
     let asked = [clusters[0].leader(), clusters[1].follower()];
     let [leader, follower] = [0, 1].map(|which| clusters[which].address(asked[which]));
     // Some answers are different until the members have been connected for five seconds.
@@ -132,7 +129,7 @@ fn a_write_at_one_member_is_read_at_the_others() {
 
 #[test]
 fn a_watch_at_a_follower_continues_at_another_member() {
-    let mut cluster = Cluster::of(3);
+    let cluster = Cluster::of(3);
     let follower = cluster.follower();
     let watch = |place: usize, start: i64| {
         let create = json!({"create_request": {"key": b64(b"k"), "start_revision": start.to_string()}});
@@ -168,7 +165,7 @@ fn a_watch_at_a_follower_continues_at_another_member() {
 
 #[test]
 fn the_leader_is_moved() {
-    let mut cluster = Cluster::of(3);
+    let cluster = Cluster::of(3);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let (id, to) = (cluster.id(leader), cluster.id(follower));
     let transfer = |place: usize, to: u64| {
@@ -192,7 +189,7 @@ fn the_leader_is_moved() {
 
 #[test]
 fn pages_of_a_follower() {
-    let mut cluster = Cluster::of(3);
+    let cluster = Cluster::of(3);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let address = cluster.address(follower);
     until("the cluster's version", || get(address, "/version").1["etcdcluster"] == "3.5.0");

@@ -5,14 +5,11 @@ use std::{fs, net::TcpStream, os::unix::fs::symlink, path::Path, process::Comman
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-use super::{
-    post, refusal,
-    support::{
-        cluster::{Cluster, id},
-        disk::SmallDisk,
-        server::is_etcd,
-    },
-    until,
+use super::{post, refusal, until};
+use crate::support::{
+    cluster::{Cluster, id},
+    disk::SmallDisk,
+    server::skip_on_etcd,
 };
 
 const MIB: u64 = 1 << 20;
@@ -76,7 +73,7 @@ fn refused(cluster: &Cluster, place: usize) -> String {
 
 #[test]
 fn the_others_go_on_without_a_member_whose_disk_is_full() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
@@ -123,7 +120,7 @@ fn the_others_go_on_without_a_member_whose_disk_is_full() {
 
 #[test]
 fn the_alarm_of_a_full_disk_ends_when_there_is_space() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
@@ -153,7 +150,7 @@ fn the_alarm_of_a_full_disk_ends_when_there_is_space() {
 #[test]
 fn deletes_and_compactions_always_have_room() {
     const SMALL: usize = 2500;
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let Some(disk) = SmallDisk::mount(48 * MIB) else { return };
@@ -185,7 +182,7 @@ fn deletes_and_compactions_always_have_room() {
 
 #[test]
 fn a_member_without_space_for_the_store_reports_it_and_continues_later() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let Some(disk) = SmallDisk::mount(96 * MIB) else { return };

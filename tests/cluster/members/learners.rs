@@ -5,14 +5,11 @@ use std::{thread, time::Duration};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{
-    get, post, refusal,
-    support::{
-        cluster::Cluster,
-        http::{Connection, Request, Stream},
-        server::is_etcd,
-    },
-    until,
+use super::{get, post, refusal, until};
+use crate::support::{
+    cluster::Cluster,
+    http::{Connection, Request, Stream},
+    server::skip_on_etcd,
 };
 
 const REFUSED: &str = "etcdserver: rpc not supported for learner";
@@ -88,7 +85,7 @@ fn a_learner_becomes_a_voter() {
     until("the promoted member accepts writes", || {
         post(cluster.address(learner), "/v3/kv/put", r#"{"key":"YQ=="}"#).0 == 200
     });
-    if is_etcd() {
+    if skip_on_etcd() {
         // etcd counts this at the leader.
         return;
     }
@@ -103,12 +100,12 @@ fn a_learner_becomes_a_voter() {
 /// That is the only voter, so a second voter could not learn of it from here.
 #[test]
 fn a_new_learner_that_does_not_know_its_role_yet() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of(1);
     cluster.client(0).put(b"a", b"1").expect("a put");
-    let (learner, _) = cluster.launch_learner();
+    let (learner, _) = cluster.launch_learner_on(None);
     let joined = cluster.data_dir(learner).join("member.toml");
     while !joined.exists() {
         thread::sleep(Duration::from_millis(1));

@@ -8,16 +8,11 @@ use std::{
 
 use serde_json::Value;
 
-use super::{
-    ask,
-    commands::run_at,
-    get, post, refusal,
-    support::{
-        cluster::Cluster,
-        http::{Connection, Request, Stream},
-        server::is_etcd,
-    },
-    until,
+use super::{ask, commands::run_at, get, post, refusal, until};
+use crate::support::{
+    cluster::Cluster,
+    http::{Connection, Request, Stream},
+    server::is_etcd,
 };
 
 #[test]

@@ -2,12 +2,8 @@
 
 use std::{fs, path::Path, process::Command};
 
-use super::{
-    commands::run_at,
-    get, post,
-    support::{cluster::Cluster, server::is_etcd},
-    until,
-};
+use super::{commands::run_at, get, post, until};
+use crate::support::{cluster::Cluster, server::skip_on_etcd};
 
 fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs");
@@ -16,7 +12,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn an_older_card_is_refilled_and_counts_again() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of(3);
@@ -76,7 +72,7 @@ fn take_back(cluster: &mut Cluster, members: &[usize], between: impl FnOnce(&mut
 
 #[test]
 fn a_majority_of_older_cards_needs_an_operator() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of(3);
@@ -119,7 +115,7 @@ fn after_a_power_cut_the_newest_card_wins() {
 
 #[test]
 fn an_only_voter_that_is_older_than_its_learner_takes_no_writes() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of(1);

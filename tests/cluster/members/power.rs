@@ -5,11 +5,8 @@ use std::{fs, net::TcpStream, thread, time::Duration};
 use rustix::fs::sync;
 use serde_json::{Value, json};
 
-use super::{
-    PATIENCE, get,
-    support::{client::number, cluster::Cluster, server::is_etcd},
-    until,
-};
+use super::{PATIENCE, get, until};
+use crate::support::{client::number, cluster::Cluster, server::skip_on_etcd};
 
 const KEYS: u64 = 20;
 
@@ -56,7 +53,7 @@ fn a_lone_member_shows_acknowledged_writes() {
 /// log says why.
 #[test]
 fn the_progress_of_a_start_is_reported() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of(3);
@@ -84,7 +81,7 @@ fn the_progress_of_a_start_is_reported() {
 /// What each member writes for single puts, in bytes as the kernel counts them.
 fn cost_of_puts(size: usize) -> u64 {
     const PUTS: u64 = 8;
-    let mut cluster = Cluster::of(size);
+    let cluster = Cluster::of(size);
     let leader = cluster.leader();
     // What the start has left to write.
     thread::sleep(Duration::from_secs(2));
@@ -105,7 +102,7 @@ fn cost_of_puts(size: usize) -> u64 {
 /// What is committed can be noted with the next put.
 #[test]
 fn a_put_costs_a_card_no_more_with_other_members() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let (alone, with_others) = (cost_of_puts(1), cost_of_puts(3));

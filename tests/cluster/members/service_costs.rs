@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! cargo build --release
-//! SOLDER_UNDER_TEST=target/release/solder cargo test --test members what_services_cost -- --ignored --nocapture
+//! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_services_cost -- --ignored --nocapture
 //! ```
 
 use std::{
@@ -15,12 +15,10 @@ use std::{
 
 use domain::base::{MessageBuilder, Name, Rtype};
 
-use super::{
-    PATIENCE,
-    support::{
-        http::{Connection, Request},
-        server::{Server, free_address},
-    },
+use super::PATIENCE;
+use crate::support::{
+    http::{Connection, Request},
+    server::{Server, free_address},
 };
 
 const BOARDS: usize = 100;
@@ -50,8 +48,8 @@ fn asker(dns: SocketAddr) -> UdpSocket {
 fn puts(client: &mut Connection) -> u32 {
     let (begun, mut count) = (Instant::now(), 0);
     while begun.elapsed() < ROUND {
-        client.send(&Request { method: "PUT", ..Request::post("/kv/a", b"1") }).expect("it listens");
-        assert_eq!(client.receive(false).expect("an answer").status, 200);
+        client.write_request(&Request { method: "PUT", ..Request::post("/kv/a", b"1") }).expect("it listens");
+        assert_eq!(client.receive().status, 200);
         count += 1;
     }
     count
@@ -69,9 +67,9 @@ fn what_services_cost() {
             let path = format!("/kv/services/s{service}/b{board}");
             let value = format!(r#"{{"addresses":["10.0.{board}.{service}"],"port":8080,"healthy":true}}"#);
             client
-                .send(&Request { method: "PUT", ..Request::post(&path, value.as_bytes()) })
+                .write_request(&Request { method: "PUT", ..Request::post(&path, value.as_bytes()) })
                 .expect("it listens");
-            assert_eq!(client.receive(false).expect("an answer").status, 200);
+            assert_eq!(client.receive().status, 200);
         }
     }
     thread::sleep(Duration::from_secs(10));

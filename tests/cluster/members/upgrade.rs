@@ -10,10 +10,8 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    support::{client::Client, cluster::Cluster, runner, server::is_etcd},
-    until,
-};
+use super::until;
+use crate::support::{client::Client, cluster::Cluster, runner, server::skip_on_etcd};
 
 const WRITERS: usize = 4;
 
@@ -91,7 +89,7 @@ fn logged(cluster: &Cluster, place: usize, what: &str) -> usize {
 
 #[test]
 fn a_rolling_upgrade_under_load_and_back_before_it_is_complete() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of(3);
@@ -114,7 +112,7 @@ fn a_rolling_upgrade_under_load_and_back_before_it_is_complete() {
     cluster.terminate(2);
     cluster.set_environment(2, "SOLDER_TEST_LEVEL", "2");
     cluster.start(2);
-    assert!(cluster.ends(2), "the older build still runs\n{}", cluster.log_tail(2));
+    cluster.server_mut(2).wait_for_exit();
     let words = cluster.log_tail(2);
     let reason = "the cluster uses feature level 5, and this build supports levels up to 4: install the build that the other \
          members run";
@@ -128,7 +126,7 @@ fn a_rolling_upgrade_under_load_and_back_before_it_is_complete() {
 /// The cluster agrees on the new level while the member that was replaced by an older build is off.
 #[test]
 fn an_older_build_ends_at_an_entry_that_it_does_not_know() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     let mut cluster = Cluster::of(3);
@@ -143,7 +141,7 @@ fn an_older_build_ends_at_an_entry_that_it_does_not_know() {
     cluster.kill(2);
     cluster.set_environment(2, "SOLDER_TEST_LEVEL", "2");
     cluster.start(2);
-    assert!(cluster.ends(2), "the older build still runs\n{}", cluster.log_tail(2));
+    cluster.server_mut(2).wait_for_exit();
     let words = cluster.log_tail(2);
     assert!(words.contains("install the build that the other members run"), "{words}");
     cluster.client(0).put(b"x", b"1").expect("the others go on");

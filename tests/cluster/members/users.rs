@@ -4,11 +4,8 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use super::{
-    ask, post,
-    support::{client::b64, cluster::Cluster, http::Request, server::is_etcd},
-    until,
-};
+use super::{ask, post, until};
+use crate::support::{client::b64, cluster::Cluster, http::Request, server::skip_on_etcd};
 
 fn call(address: SocketAddr, token: &str, path: &str, body: &Value) -> (u16, Value) {
     let (body, headers) = (body.to_string(), ["Authorization", token].map(str::to_owned));
@@ -18,10 +15,10 @@ fn call(address: SocketAddr, token: &str, path: &str, body: &Value) -> (u16, Val
 
 #[test]
 fn a_login_counts_at_all_members() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
-    let mut cluster = Cluster::of(3);
+    let cluster = Cluster::of(3);
     let places = [cluster.leader(), cluster.follower()];
     let [leader, follower] = places.map(|place| cluster.address(place));
     let set_up = [

@@ -7,7 +7,10 @@ use solder::{
     types::{ClusterId, MemberRow, NodeId},
 };
 
-use crate::{cluster::peer::{raw::{Raw, RawListener, greeting}, fixture::{Board, CLUSTER, pause, run}}};
+use super::{
+    fixture::{Board, CLUSTER, pause, run},
+    raw::{Raw, RawListener, greeting},
+};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

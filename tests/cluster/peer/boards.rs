@@ -19,13 +19,18 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use smol::LocalExecutor;
-use solder::peer::{
-    BoardTls, Frame, GREETING_BYTES, Greeting, JoinFrame, MemberAddress, Options, PeerUrl, Purpose, Tls,
+use solder::{
+    peer::{
+        BoardTls, Frame, GREETING_BYTES, Greeting, JoinFrame, MemberAddress, Options, PeerUrl, Purpose, Tls,
+    },
+    types::{Bytes, ClusterId, NodeId},
 };
-use solder::types::{Bytes, ClusterId, NodeId};
 use tempfile::TempDir;
 
-use crate::{cluster::peer::{raw::{FRAME_BYTES_MAX, bytes_of, greeting}, fixture::{Board, options}}};
+use super::{
+    fixture::{Board, options},
+    raw::{FRAME_BYTES_MAX, bytes_of, greeting},
+};
 
 pub(crate) const URL: &str = "https://127.0.0.1:0";
 

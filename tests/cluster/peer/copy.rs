@@ -7,7 +7,7 @@ use solder::{
     types::{ClusterId, NodeId},
 };
 
-use crate::cluster::peer::boards::Homes;
+use super::boards::Homes;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 

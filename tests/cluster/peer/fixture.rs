@@ -1,12 +1,6 @@
 //! The boards of a test, on one thread.
 
-use std::{
-    cell::RefCell,
-    future::Future,
-    rc::Rc,
-    task::Waker,
-    time::{Duration, Instant},
-};
+use std::{cell::RefCell, future::Future, rc::Rc, task::Waker, time::Duration};
 
 use async_io::Timer;
 use smol::LocalExecutor;
@@ -20,10 +14,9 @@ use solder::{
     types::{Bytes, ClusterId, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term},
 };
 
-pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
+use crate::support::wait::until_async;
 
-/// A test that takes longer hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 
 /// Runs a test and the boards in it.
 pub(crate) fn run<F: Future<Output = ()>>(story: impl FnOnce(Rc<LocalExecutor<'static>>) -> F) {
@@ -33,15 +26,6 @@ pub(crate) fn run<F: Future<Output = ()>>(story: impl FnOnce(Rc<LocalExecutor<'s
 
 pub(crate) async fn pause(time: Duration) {
     Timer::after(time).await;
-}
-
-/// Waits until the condition holds.
-pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "never: {what}");
-        pause(Duration::from_millis(2)).await;
-    }
 }
 
 /// A board: its peers, and the events from them.
@@ -174,7 +158,7 @@ impl Board {
     pub(crate) async fn reaches(&self, other: &Board) {
         let round = fastrand::u64(1 << 32..1 << 40);
         let wanted = format!("heartbeat {round}");
-        until(&format!("{} reaches {}", self.id, other.id), || {
+        until_async(&format!("{} reaches {}", self.id, other.id), || {
             self.heartbeat(other.id.0, round);
             self.pump();
             other.messages().contains(&wanted)

@@ -8,7 +8,11 @@ use solder::{
     raft::Memory,
 };
 
-use crate::{cluster::peer::{raw::{FRAME_BYTES_MAX, Raw, bytes_of, greeting}, fixture::{Board, heartbeat, limits, options, pause, run, until}}};
+use super::{
+    fixture::{Board, heartbeat, limits, options, pause, run},
+    raw::{FRAME_BYTES_MAX, Raw, bytes_of, greeting},
+};
+use crate::support::{runner, wait::until_async};
 
 /// A board that accepts every valid greeting.
 fn open_board(executor: &std::rc::Rc<smol::LocalExecutor<'static>>) -> Board {
@@ -21,7 +25,7 @@ async fn serves(board: &Board) {
     let mut good = Raw::join(&board.url, greeting(2, 1)).await;
     let round = fastrand::u64(..);
     good.send(Frame::Message(heartbeat(2, 1, round))).await;
-    until("a good peer is heard", || board.messages().contains(&format!("heartbeat {round}"))).await;
+    until_async("a good peer is heard", || board.messages().contains(&format!("heartbeat {round}"))).await;
 }
 
 #[test]
@@ -46,7 +50,7 @@ fn invalid_greetings() {
         let mut half = Raw::dial(&board.url).await;
         half.write(&good[..30]).await;
         drop(half);
-        until("it went", || board.peers.totals().strangers_failed == 6).await;
+        until_async("it went", || board.peers.totals().strangers_failed == 6).await;
         serves(&board).await;
     });
 }
@@ -68,9 +72,10 @@ fn invalid_frames() {
             raw.write(&input).await;
             assert_eq!(board.figures(3).malformed, 0);
             assert_eq!(raw.bye().await, Some(Bye::Malformed));
-            until("counted", || board.peers.figures().iter().all(|figures| figures.malformed == 1)).await;
+            until_async("counted", || board.peers.figures().iter().all(|figures| figures.malformed == 1))
+                .await;
             drop(raw);
-            until("gone", || board.peers.figures().is_empty()).await;
+            until_async("gone", || board.peers.figures().is_empty()).await;
         }
         assert_eq!(board.messages(), [""; 0]);
         assert_eq!(board.lost(), [0; 0], "this board ended it");
@@ -88,10 +93,10 @@ fn frames_in_pieces() {
             raw.write(&[*byte]).await;
             smol::future::yield_now().await;
         }
-        until("it came", || board.messages() == ["heartbeat 7"]).await;
+        until_async("it came", || board.messages() == ["heartbeat 7"]).await;
         raw.write(&frame[..frame.len() - 1]).await;
         drop(raw);
-        until("its end", || board.lost() == [3]).await;
+        until_async("its end", || board.lost() == [3]).await;
         assert_eq!(board.messages(), ["heartbeat 7"], "half a frame is none");
     });
 }
@@ -110,7 +115,7 @@ fn a_ping_is_answered_with_its_number() {
         }
         raw.send(Frame::Pong { number: 12_345 }).await;
         raw.send(Frame::Message(heartbeat(3, 1, 1))).await;
-        until("it goes on", || board.messages() == ["heartbeat 1"]).await;
+        until_async("it goes on", || board.messages() == ["heartbeat 1"]).await;
         assert_eq!(board.figures(3).round_trip, None, "that was no answer to what was asked");
     });
 }
@@ -126,7 +131,7 @@ fn endless_reminders() {
             let reminders = bytes_of(&Frame::Reminder(Memory::NONE)).repeat(10_000);
             while raw.socket.write_all(&reminders).await.is_ok() {}
         });
-        until("the board has as much as it takes", || board.figures(3).bytes_received >= most).await;
+        until_async("the board has as much as it takes", || board.figures(3).bytes_received >= most).await;
         for _ in 0..20 {
             pause(Duration::from_millis(5)).await;
             let read = board.figures(3).bytes_received;
@@ -160,6 +165,9 @@ fn resident_kb() -> u64 {
 /// Half-open connections: the memory is limited, and peers can still connect.
 #[test]
 fn a_flood_of_silent_connections() {
+    if !runner::in_own_process() {
+        return;
+    }
     run(|executor| async move {
         let board = open_board(&executor);
         let mut good = Raw::join(&board.url, greeting(2, 1)).await;
@@ -170,16 +178,16 @@ fn a_flood_of_silent_connections() {
             raw.write(&greeting(3, 1).encode()[..number % 48]).await;
             flood.push(raw);
         }
-        until("all were taken", || board.peers.totals().accepted == 451).await;
+        until_async("all were taken", || board.peers.totals().accepted == 451).await;
         let most = options(1).limits.strangers_max as u64;
         assert_eq!(board.peers.totals().strangers_pushed_out, 450 - most);
         let grown_kb = resident_kb().saturating_sub(before_kb);
         println!("{grown_kb} KB more for 450 silent sockets at both of their ends");
         assert!(grown_kb < 32 << 10, "{grown_kb} KB for 450 silent sockets");
         good.send(Frame::Message(heartbeat(2, 1, 5))).await;
-        until("the connected peer is served", || board.messages() == ["heartbeat 5"]).await;
+        until_async("the connected peer is served", || board.messages() == ["heartbeat 5"]).await;
         let late = Raw::join(&board.url, Greeting { to: board.id, ..greeting(4, 1) }).await;
-        until("a new peer is served", || board.is_connected(4)).await;
+        until_async("a new peer is served", || board.is_connected(4)).await;
         drop((flood, late));
     });
 }

@@ -16,7 +16,7 @@ use solder::{
 };
 use tempfile::TempDir;
 
-use crate::cluster::peer::boards::Homes;
+use super::boards::Homes;
 
 const TWO: NodeId = NodeId(2);
 

@@ -16,7 +16,12 @@ use solder::{
     types::{Bytes, ClusterId, NodeId},
 };
 
-use crate::{cluster::peer::{boards::{Homes, RawTls, RawTlsListener, URL, nobodys}, raw::{Raw, bytes_of, greeting}, fixture::{Board, limits, pause, run, until}}};
+use super::{
+    boards::{Homes, RawTls, RawTlsListener, URL, nobodys},
+    fixture::{Board, limits, pause, run},
+    raw::{Raw, bytes_of, greeting},
+};
+use crate::support::wait::until_async;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const SECRET: [u8; 16] = *b"0123456789abcdef";
@@ -224,7 +229,7 @@ fn a_board_without_the_secret_is_refused() {
             "{told:?}"
         );
         assert!(desk.requests.borrow().is_empty());
-        until("both are counted", || one.peers.totals().refused == 2).await;
+        until_async("both are counted", || one.peers.totals().refused == 2).await;
     });
 }
 
@@ -518,7 +523,7 @@ fn waiting_boards_displace_no_other_connections() {
         for number in 1..=16 {
             let url = one.url.clone();
             joiners.push(executor.spawn(async move { join(&url, &pass(None)).await }));
-            until("the request arrives", || desk.requests.borrow().len() == number).await;
+            until_async("the request arrives", || desk.requests.borrow().len() == number).await;
         }
         for _ in 0..3 {
             let told = join(&one.url, &pass(None)).await;
@@ -557,6 +562,6 @@ fn members_do_not_accept_frames_for_joining() {
             raw.send(frame).await;
             raw.bye().await;
         }
-        until("both were cut", || one.peers.figures().is_empty()).await;
+        until_async("both were cut", || one.peers.figures().is_empty()).await;
     });
 }

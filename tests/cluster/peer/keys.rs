@@ -19,7 +19,12 @@ use solder::{
 };
 use tempfile::TempDir;
 
-use crate::{cluster::peer::{boards::{Homes, RawTls, RawTlsListener, URL, in_1970, in_2090, nobodys}, raw::{Raw, greeting}, fixture::{Board, options, pause, run, until}}};
+use super::{
+    boards::{Homes, RawTls, RawTlsListener, URL, in_1970, in_2090, nobodys},
+    fixture::{Board, options, pause, run},
+    raw::{Raw, greeting},
+};
+use crate::support::wait::until_async;
 
 /// Each board has the others' keys in its table, and keeps connections to them.
 fn all_know_each_other(homes: &Homes, boards: &[&Board]) {
@@ -57,7 +62,8 @@ fn no_clock_is_needed() {
         let stranger = Board::start_at(&executor, options, URL);
         knows(&stranger, vec![homes.address(&one, true)]);
         knows(&one, vec![strangers.address(&stranger, true)]);
-        until("both fail", || stranger.figures(1).dials_failed > 2 && one.figures(4).dials_failed > 2).await;
+        until_async("both fail", || stranger.figures(1).dials_failed > 2 && one.figures(4).dials_failed > 2)
+            .await;
         assert!(stranger.refusals().is_empty() && stranger.messages().is_empty(), "not even a greeting");
     });
 }
@@ -74,8 +80,8 @@ fn a_member_is_identified_by_its_key() {
         homes.member("2");
         knows(&one, vec![homes.address(&impostor, true)]);
         knows(&impostor, vec![homes.address(&one, true)]);
-        until("the impostor is refused once", || impostor.refusals() == [(1, Refusal::WrongKey)]).await;
-        until("connections to the impostor fail", || one.figures(2).dials_failed > 2).await;
+        until_async("the impostor is refused once", || impostor.refusals() == [(1, Refusal::WrongKey)]).await;
+        until_async("connections to the impostor fail", || one.figures(2).dials_failed > 2).await;
         assert!(one.messages().is_empty() && impostor.messages().is_empty() && !one.is_connected(2));
         assert_eq!(one.refusals(), [], "refusals from an impostor are ignored");
         // With the new key in the member table, both connect again.
@@ -110,7 +116,7 @@ fn only_members_can_report_a_wiped_disk() {
         assert_eq!(one.disowned(), []);
         let mut member = RawTls::dial(&one.url, Some(&two)).await;
         member.greet(says(2)).await.expect("an answer");
-        until("the report from the member counts", || one.disowned() == [(2, true)]).await;
+        until_async("the report from the member counts", || one.disowned() == [(2, true)]).await;
     });
 }
 
@@ -126,18 +132,19 @@ fn refusals_count_only_from_the_member_itself() {
         let removed = BTreeSet::from([NodeId(1)]);
         impostor.peers.set_members(PeerTable { removed, ..PeerTable::default() });
         knows(&one, vec![homes.address(&impostor, true)]);
-        until("it was reached", || one.figures(2).dials_failed > 3).await;
+        until_async("it was reached", || one.figures(2).dials_failed > 3).await;
         assert_eq!(one.refusals(), []);
         let failed = one.figures(2).dials_failed;
         knows(&one, vec![MemberAddress { key: Bytes::new(), ..homes.address(&impostor, true) }]);
-        until("without a key in the member table, the certificate's id counts", || {
+        until_async("without a key in the member table, the certificate's id counts", || {
             one.figures(2).dials_failed > failed + 2
         })
         .await;
         assert_eq!(one.refusals(), [], "the impostor's certificate is for member 9");
         let key = homes.member("9").key_hash();
         knows(&one, vec![MemberAddress { key, ..homes.address(&impostor, true) }]);
-        until("the member's own refusal is reported", || one.refusals() == [(2, Refusal::Removed)]).await;
+        until_async("the member's own refusal is reported", || one.refusals() == [(2, Refusal::Removed)])
+            .await;
     });
 }
 
@@ -184,7 +191,7 @@ fn plain_connections_have_no_identity() {
         assert_eq!(raw.greet(greeting(2, 1)).await.verdict, Some(Refusal::NoCertificate));
         let plain = Board::start(&executor, 2);
         knows(&one, vec![plain.address(true)]);
-        until("not dialled without TLS", || one.figures(2).dials_failed > 1).await;
+        until_async("not dialled without TLS", || one.figures(2).dials_failed > 1).await;
         assert_eq!(
             plain.peers.totals().refused + plain.peers.figures().len() as u64,
             0,
@@ -228,8 +235,8 @@ fn a_removed_member_is_disconnected_and_stays_out() {
         let members = vec![homes.address(&three, true)];
         let removed = BTreeSet::from([NodeId(2)]);
         one.peers.set_members(PeerTable { members, removed, takes_guests: true, ..PeerTable::default() });
-        until("the removed member is refused", || two.refusals() == [(1, Refusal::Removed)]).await;
-        until("its attempts are refused", || two.figures(1).dials_failed > 2).await;
+        until_async("the removed member is refused", || two.refusals() == [(1, Refusal::Removed)]).await;
+        until_async("its attempts are refused", || two.figures(1).dials_failed > 2).await;
         one.reaches(&three).await;
         assert_eq!(one.figures(3).connections, connections, "other connections are not affected");
         assert!(!two.is_connected(1) && !one.is_connected(2));
@@ -429,7 +436,7 @@ fn a_board_starts_to_use_its_key() {
         while !matches!(old.next().await.expect("it stays"), Frame::Pong { number: 77 }) {}
         let mut late = Raw::dial(&url).await;
         late.write(&greeting(3, 1).encode()).await;
-        until("connections without TLS are refused", || one.peers.totals().strangers_failed > 0).await;
+        until_async("connections without TLS are refused", || one.peers.totals().strangers_failed > 0).await;
         // It now connects with TLS.
         let two = homes.start(&executor, 3);
         one.knows(&[&two]);

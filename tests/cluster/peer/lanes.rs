@@ -7,7 +7,11 @@ use solder::{
     types::NodeId,
 };
 
-use crate::{cluster::peer::{raw::{Raw, RawListener}, fixture::{Board, append, describe, heartbeat, limits, pause, run, until}}};
+use super::{
+    fixture::{Board, append, describe, heartbeat, limits, pause, run},
+    raw::{Raw, RawListener},
+};
+use crate::support::wait::until_async;
 
 /// Larger than a message of the urgent lane.
 const LARGE: usize = 1 << 20;
@@ -43,7 +47,7 @@ fn heartbeats_overtake_large_messages() {
         assert_eq!(purpose, Purpose::Bulk);
         // The test does not read this lane, so it fills up.
         let mut sent = 1;
-        until("bulk is full", || {
+        until_async("bulk is full", || {
             if one.figures(2).dropped == 0 {
                 one.peers.send(append(1, 2, sent, LARGE));
                 sent += 1;
@@ -73,7 +77,7 @@ async fn pongs(bulk: &mut Raw, board: &Board) {
     let Some(Frame::Ping { number }) = bulk.next().await else { panic!("bulk is empty: a ping follows") };
     let before = board.figures(2).bytes_received;
     bulk.send(Frame::Pong { number }).await;
-    until("the pong came", || board.figures(2).bytes_received > before).await;
+    until_async("the pong came", || board.figures(2).bytes_received > before).await;
 }
 
 #[test]
@@ -82,7 +86,7 @@ fn appends_stay_in_order_over_both_lanes() {
         let (one, two) = (Board::start(&executor, 1), Board::start(&executor, 2));
         one.keeps(&[&two]);
         two.knows(&[&one]);
-        until("connected", || one.is_connected(2)).await;
+        until_async("connected", || one.is_connected(2)).await;
         let mut wanted = Vec::new();
         for round in 0..20 {
             for (place, bytes) in [10, LARGE, 10, 10, LARGE / 2, 10].into_iter().enumerate() {
@@ -92,7 +96,7 @@ fn appends_stay_in_order_over_both_lanes() {
             }
             // A large Append may overtake an urgent one that was sent just before. It is then rejected and probed. That is rare,
             // and not tested here.
-            until("all came", || two.messages().len() == wanted.len()).await;
+            until_async("all came", || two.messages().len() == wanted.len()).await;
             let mut got = two.messages();
             got[wanted.len() - 6..].sort();
             let mut sorted = wanted.clone();
@@ -120,15 +124,17 @@ fn a_slow_reader_delays_no_other_peer() {
         let members = vec![two, three.address(true)];
         one.peers.set_members(PeerTable { members, ..PeerTable::default() });
         let (mut slow, _) = listener.accept().await;
-        until("connected", || one.is_connected(2) && one.is_connected(3)).await;
+        until_async("connected", || one.is_connected(2) && one.is_connected(3)).await;
         let mut sent = 0;
         while one.figures(2).dropped == 0 {
             for to in [2, 3] {
                 one.peers.send(append(1, to, sent, 200 << 10));
             }
             sent += 1;
-            until("the message has reached the peer that reads", || three.messages().len() as u64 == sent)
-                .await;
+            until_async("the message has reached the peer that reads", || {
+                three.messages().len() as u64 == sent
+            })
+            .await;
             assert!(sent < 1000, "the queue has no limit");
         }
         assert_eq!(one.figures(3).dropped, 0);
@@ -150,7 +156,7 @@ fn a_peer_that_takes_no_messages_slows_down_the_senders() {
         let (one, two) = (Board::start(&executor, 1), Board::start(&executor, 2));
         one.keeps(&[&two]);
         two.knows(&[&one]);
-        until("connected", || one.is_connected(2)).await;
+        until_async("connected", || one.is_connected(2)).await;
         let most = limits().inbox_bytes_max + (200 << 10) + (1 << 20);
         let mut sent = 0;
         while one.figures(2).dropped == 0 {
@@ -161,7 +167,7 @@ fn a_peer_that_takes_no_messages_slows_down_the_senders() {
             assert!(read <= most, "{read} bytes were read although no messages were taken");
         }
         assert!(two.figures(1).bytes_received >= limits().inbox_bytes_max);
-        until("all that was not dropped came", || {
+        until_async("all that was not dropped came", || {
             two.messages().len() as u64 == sent - one.figures(2).dropped
         })
         .await;
@@ -180,14 +186,14 @@ fn the_queue_of_an_unreachable_peer() {
             ..MemberAddress::default()
         }];
         one.peers.set_members(PeerTable { members, ..PeerTable::default() });
-        until("tried", || one.figures(2).dials_failed >= 2).await;
+        until_async("tried", || one.figures(2).dials_failed >= 2).await;
         for round in 1..=500 {
             one.heartbeat(2, round);
             one.peers.send(append(1, 2, round, 10));
             pause(Duration::from_millis(1)).await;
         }
         let two = Board::start_at(&executor, crate::cluster::peer::fixture::options(2), &url.to_string());
-        until("the first message arrives", || !two.messages().is_empty()).await;
+        until_async("the first message arrives", || !two.messages().is_empty()).await;
         assert_eq!(two.messages()[0], "heartbeat 500");
         assert!(one.figures(2).dropped >= 400, "{:?}", one.figures(2));
     });

@@ -7,7 +7,8 @@ use solder::{
     types::{EntryId, NodeId, Start},
 };
 
-use crate::cluster::peer::fixture::{Board, options, run, until};
+use super::fixture::{Board, options, run};
+use crate::support::wait::until_async;
 
 #[test]
 fn a_removed_member_is_told_and_stays_out() {
@@ -30,9 +31,9 @@ fn a_removed_member_is_told_and_stays_out() {
         };
         one.peers.set_members(peer_table);
         one.heartbeat(2, 1);
-        until("the member is refused", || two.refusals() == [(1, Refusal::Removed)]).await;
+        until_async("the member is refused", || two.refusals() == [(1, Refusal::Removed)]).await;
         assert_eq!((one.lost(), two.lost()), (vec![], vec![]));
-        until("its attempts are refused", || two.figures(1).dials_failed > 2).await;
+        until_async("its attempts are refused", || two.figures(1).dials_failed > 2).await;
         assert!(one.peers.totals().refused > 2);
         assert_eq!(two.refusals().len(), 1, "told once");
         one.reaches(&three).await;
@@ -48,7 +49,7 @@ fn a_member_that_is_no_longer_in_the_table_is_told() {
         two.keeps(&[&one]);
         one.reaches(&two).await;
         one.knows(&[]);
-        until("the member is refused", || two.refusals() == [(1, Refusal::NotMember)]).await;
+        until_async("the member is refused", || two.refusals() == [(1, Refusal::NotMember)]).await;
         one.knows(&[&two]);
         one.reaches(&two).await;
         two.reaches(&one).await;
@@ -88,7 +89,7 @@ fn an_unreachable_member_is_answered_on_its_own_connection() {
         assert_eq!(one.figures(2).connections, [1, 0]);
         // A leader whose table lacks it ends the connection.
         one.knows(&[]);
-        until("the member is refused", || two.refusals() == [(1, Refusal::NotMember)]).await;
+        until_async("the member is refused", || two.refusals() == [(1, Refusal::NotMember)]).await;
     });
 }
 
@@ -102,16 +103,18 @@ fn changes_of_voters_and_older_storage_are_sent_at_once() {
         let (one, two) = (start(1), start(2));
         one.keeps(&[&two]);
         two.keeps(&[&one]);
-        until("connected", || one.is_connected(2) && two.is_connected(1)).await;
+        until_async("connected", || one.is_connected(2) && two.is_connected(1)).await;
         let told = |board: &Board| board.last_memory(1).map(|memory| (memory.is_of_two, memory.is_old));
-        until("greeted", || told(&two) == Some((false, false))).await;
+        until_async("greeted", || told(&two) == Some((false, false))).await;
         let log_end = EntryId::new(3, 7);
         one.peers.set_standing(log_end, Some([NodeId(1), NodeId(2)]), false);
-        until("it is one of two voters", || told(&two) == Some((true, false))).await;
+        until_async("it is one of two voters", || told(&two) == Some((true, false))).await;
         assert_eq!(two.last_memory(1).map(|memory| memory.last), Some(log_end));
         one.peers.set_standing(log_end, None, true);
-        until("there are more voters, and the other one does not vote", || told(&two) == Some((false, true)))
-            .await;
+        until_async("there are more voters, and the other one does not vote", || {
+            told(&two) == Some((false, true))
+        })
+        .await;
         assert_eq!(
             one.figures(2).connections[0],
             two.figures(1).connections[0],

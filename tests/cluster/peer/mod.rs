@@ -3,6 +3,7 @@
 mod ask;
 mod boards;
 mod copy;
+mod fixture;
 mod hostile;
 mod identity;
 mod join;
@@ -14,5 +15,4 @@ mod raw;
 mod refusals;
 mod renewal;
 mod simultaneous;
-mod fixture;
 mod tls;

@@ -7,7 +7,11 @@ use solder::{
     types::NodeId,
 };
 
-use crate::{cluster::peer::{raw::RawListener, fixture::{Board, options, pause, run, until, vote}}};
+use super::{
+    fixture::{Board, options, pause, run, vote},
+    raw::RawListener,
+};
+use crate::support::wait::until_async;
 
 #[test]
 fn messages_go_both_ways() {
@@ -20,12 +24,16 @@ fn messages_go_both_ways() {
         two.reaches(&one).await;
         assert_eq!(two.figures(1).connections, [1, 0], "the answer goes back on the same connection");
         assert_eq!((one.lost(), two.lost()), (vec![], vec![]));
-        until("a round trip", || one.figures(2).round_trip.is_some() && two.figures(1).round_trip.is_some())
-            .await;
+        until_async("a round trip", || {
+            one.figures(2).round_trip.is_some() && two.figures(1).round_trip.is_some()
+        })
+        .await;
         let (of_two, of_one) = (one.figures(2), two.figures(1));
         assert_eq!((of_two.dropped, of_one.dropped, of_one.malformed), (0, 0, 0));
-        until("all that was sent has come", || one.figures(2).bytes_sent == two.figures(1).bytes_received)
-            .await;
+        until_async("all that was sent has come", || {
+            one.figures(2).bytes_sent == two.figures(1).bytes_received
+        })
+        .await;
     });
 }
 
@@ -35,7 +43,7 @@ fn voters_keep_a_connection() {
         let (one, two) = (Board::start(&executor, 1), Board::start(&executor, 2));
         one.keeps(&[&two]);
         two.knows(&[&one]);
-        until("connected", || one.is_connected(2) && two.is_connected(1)).await;
+        until_async("connected", || one.is_connected(2) && two.is_connected(1)).await;
         assert_eq!(one.figures(2).messages_sent, 0);
     });
 }
@@ -51,7 +59,7 @@ fn many_small_messages_are_one_write() {
         let before = one.figures(2);
         (0..200).for_each(|index| one.peers.send(vote(1, 2, index)));
         let wanted: Vec<String> = (0..200).map(|index| format!("vote {index}")).collect();
-        until("all have come", || two.messages().ends_with(&wanted)).await;
+        until_async("all have come", || two.messages().ends_with(&wanted)).await;
         let after = one.figures(2);
         assert_eq!(after.messages_sent - before.messages_sent, 200);
         assert!(after.writes - before.writes <= 2, "{} writes", after.writes - before.writes);
@@ -68,8 +76,8 @@ fn the_end_of_a_peer_is_reported_and_it_is_found_again() {
         one.reaches(&two).await;
         let url = two.url.to_string();
         two.peers.stop().await;
-        until("its end is told", || one.lost() == [2]).await;
-        until("connection attempts fail", || {
+        until_async("its end is told", || one.lost() == [2]).await;
+        until_async("connection attempts fail", || {
             one.heartbeat(2, 1);
             one.figures(2).dials_failed >= 3
         })
@@ -80,7 +88,7 @@ fn the_end_of_a_peer_is_reported_and_it_is_found_again() {
         two.reaches(&one).await;
         assert_eq!(one.lost(), [2], "once");
         drop(two);
-        until("told again", || one.lost() == [2, 2]).await;
+        until_async("told again", || one.lost() == [2, 2]).await;
     });
 }
 
@@ -99,18 +107,18 @@ fn only_the_end_of_a_process_counts_as_lost() {
         one.peers.set_members(PeerTable { members, ..PeerTable::default() });
         for why in [Bye::Idle, Bye::Replaced, Bye::Malformed] {
             let (mut raw, _) = listener.accept().await;
-            until("connected", || one.is_connected(2)).await;
+            until_async("connected", || one.is_connected(2)).await;
             raw.send(Frame::Bye(why)).await;
-            until("ended", || !one.is_connected(2)).await;
+            until_async("ended", || !one.is_connected(2)).await;
         }
         assert_eq!(one.lost(), [0; 0]);
         let (mut raw, _) = listener.accept().await;
         raw.send(Frame::Bye(Bye::Stopping)).await;
-        until("it stops", || one.lost() == [2]).await;
+        until_async("it stops", || one.lost() == [2]).await;
         let (raw, _) = listener.accept().await;
-        until("connected", || one.is_connected(2)).await;
+        until_async("connected", || one.is_connected(2)).await;
         drop(raw);
-        until("it was killed", || one.lost() == [2, 2]).await;
+        until_async("it was killed", || one.lost() == [2, 2]).await;
     });
 }
 
@@ -124,7 +132,7 @@ fn names_are_resolved_and_all_urls_tried() {
         let urls = vec![url("http://board.invalid:1".into()), url(format!("http://localhost:{port}"))];
         let members = vec![MemberAddress { id: NodeId(2), urls, is_kept: true, ..MemberAddress::default() }];
         one.peers.set_members(PeerTable { members, ..PeerTable::default() });
-        until("connected", || one.is_connected(2)).await;
+        until_async("connected", || one.is_connected(2)).await;
         assert_eq!(one.figures(2).dials_failed, 1);
         assert_eq!(two.figures(1).connections, [1, 0], "a member that is not in the table yet is accepted");
     });
@@ -143,7 +151,7 @@ fn an_unneeded_connection_is_closed() {
         one.keeps(&[&two]);
         two.keeps(&[&one]);
         one.peers.send(crate::cluster::peer::fixture::transfer(1, 2, 9));
-        until("the transfer came", || two.messages() == ["transfer 9"]).await;
+        until_async("the transfer came", || two.messages() == ["transfer 9"]).await;
         let listener = RawListener::bind();
         let three = MemberAddress { id: NodeId(3), urls: vec![listener.url()], ..MemberAddress::default() };
         let members = vec![two.address(true), three];
@@ -153,10 +161,10 @@ fn an_unneeded_connection_is_closed() {
         assert_eq!(purpose, Purpose::Urgent);
         assert_eq!(raw.bye().await, Some(Bye::Idle));
         drop(raw);
-        until("closed", || !one.is_connected(3)).await;
+        until_async("closed", || !one.is_connected(3)).await;
         assert!(one.is_connected(2) && two.is_connected(1), "this one is kept");
         assert_eq!((one.lost(), two.lost()), (vec![], vec![]));
         one.peers.send(crate::cluster::peer::fixture::transfer(1, 2, 10));
-        until("the transfer came", || two.messages() == ["transfer 9", "transfer 10"]).await;
+        until_async("the transfer came", || two.messages() == ["transfer 9", "transfer 10"]).await;
     });
 }

@@ -13,7 +13,7 @@ use solder::{
     types::{NodeId, Start},
 };
 
-use crate::cluster::peer::fixture::CLUSTER;
+use super::fixture::CLUSTER;
 
 pub(crate) const FRAME_BYTES_MAX: u32 = 4 << 20;
 

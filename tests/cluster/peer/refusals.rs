@@ -7,7 +7,11 @@ use solder::{
     types::{ClusterId, NodeId},
 };
 
-use crate::{cluster::peer::{raw::{Raw, greeting}, fixture::{Board, CLUSTER, limits, run, until}}};
+use super::{
+    fixture::{Board, CLUSTER, limits, run},
+    raw::{Raw, greeting},
+};
+use crate::support::wait::until_async;
 
 async fn verdict(board: &Board, greeting: Greeting) -> Option<Refusal> {
     let mut raw = Raw::dial(&board.url).await;
@@ -64,7 +68,7 @@ fn the_number_of_guests_is_limited() {
         }
         assert_eq!(verdict(&one, greeting(99, 1)).await, Some(Refusal::Busy));
         guests.pop();
-        until("forgotten", || one.peers.figures().len() as u64 == most - 1).await;
+        until_async("forgotten", || one.peers.figures().len() as u64 == most - 1).await;
         assert_eq!(verdict(&one, greeting(99, 1)).await, None);
     });
 }
@@ -77,8 +81,8 @@ fn boards_tell_each_other_why() {
         let one = Board::start(&executor, 1);
         one.keeps(&[&stranger]);
         stranger.knows(&[&one]);
-        until("told once", || one.refusals() == [(2, Refusal::OtherCluster)]).await;
-        until("tried again", || one.figures(2).dials_failed > 3).await;
+        until_async("told once", || one.refusals() == [(2, Refusal::OtherCluster)]).await;
+        until_async("tried again", || one.figures(2).dials_failed > 3).await;
         assert_eq!(one.refusals().len(), 1);
         assert!(stranger.messages().is_empty() && !stranger.is_connected(1));
     });
@@ -96,7 +100,7 @@ fn a_wrong_url() {
             ..MemberAddress::default()
         };
         one.peers.set_members(PeerTable { members: vec![three], ..PeerTable::default() });
-        until("refused", || one.figures(3).dials_failed > 1).await;
+        until_async("refused", || one.figures(3).dials_failed > 1).await;
         assert!(two.peers.totals().refused > 0 && !one.is_connected(3));
         assert_eq!(one.refusals(), [], "a wrong URL is not reported, because it may be corrected soon");
     });
@@ -118,7 +122,7 @@ fn a_newer_build_is_also_refused_by_the_connecting_side() {
         let theirs = raw.read_greeting().await;
         let answer = Greeting { lowest: 2, highest: 3, from: theirs.to, to: theirs.from, ..theirs };
         raw.write(&answer.encode()).await;
-        until("refused", || one.refusals() == [(2, Refusal::Version)]).await;
+        until_async("refused", || one.refusals() == [(2, Refusal::Version)]).await;
     });
 }
 
@@ -153,10 +157,10 @@ fn a_board_with_a_wiped_disk_is_told() {
         let (one, two) = (Board::start(&executor, 1), Board::start(&executor, 2));
         let old = MemberAddress { incarnation: 77, ..two.address(true) };
         one.peers.set_members(PeerTable { members: vec![old], ..PeerTable::default() });
-        until("seen when dialled", || one.figures(2).dials_failed > 1).await;
+        until_async("seen when dialled", || one.figures(2).dials_failed > 1).await;
         assert_eq!(one.refusals(), [], "only the wiped board may get this refusal");
         two.keeps(&[&one]);
-        until("told", || !two.refusals().is_empty()).await;
+        until_async("told", || !two.refusals().is_empty()).await;
         let others: Vec<_> = two.refusals().into_iter().filter(|it| *it != (1, Refusal::WipedDisk)).collect();
         assert_eq!(others, []);
         assert!(two.messages().is_empty() && !one.is_connected(2));
@@ -172,14 +176,18 @@ fn a_board_with_other_data_learns_it_from_the_greeting() {
         let old = MemberAddress { incarnation: 77, ..two.address(true) };
         let peer_table = PeerTable { members: vec![old], ..PeerTable::default() };
         one.peers.set_members(peer_table.clone());
-        until("the greeting shows that the data is not the expected one", || two.disowned() == [(1, false)])
-            .await;
-        until("connection attempts continue", || one.figures(2).dials_failed > 2).await;
+        until_async("the greeting shows that the data is not the expected one", || {
+            two.disowned() == [(1, false)]
+        })
+        .await;
+        until_async("connection attempts continue", || one.figures(2).dials_failed > 2).await;
         assert_eq!(two.disowned().len(), 1, "told once");
         assert_eq!(one.refusals(), [], "only the wiped board may get this refusal");
         one.peers.set_members(PeerTable { is_led: true, ..peer_table });
-        until("the greeting also shows that there is a leader", || two.disowned() == [(1, false), (1, true)])
-            .await;
+        until_async("the greeting also shows that there is a leader", || {
+            two.disowned() == [(1, false), (1, true)]
+        })
+        .await;
         assert!(two.messages().is_empty() && !one.is_connected(2));
         // A board is told nothing if it is known with the right data, or not known yet.
         one.peers.set_members(PeerTable { members: vec![], ..PeerTable::default() });

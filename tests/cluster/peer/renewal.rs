@@ -12,7 +12,12 @@ use solder::{
     types::{Bytes, NodeId},
 };
 
-use crate::{cluster::peer::{boards::{Homes, RawTls, URL, in_1970, in_2090}, raw::{bytes_of, greeting}, fixture::{Board, pause, run, until}}};
+use super::{
+    boards::{Homes, RawTls, URL, in_1970, in_2090},
+    fixture::{Board, pause, run},
+    raw::{bytes_of, greeting},
+};
+use crate::support::wait::until_async;
 
 fn knows(board: &Board, members: Vec<MemberAddress>) {
     board.peers.set_members(PeerTable { members, ..PeerTable::default() });
@@ -74,7 +79,7 @@ fn members_connect_whether_they_know_the_new_key_or_not() {
         assert_eq!(one.lost(), Vec::<u64>::new(), "existing connections remain");
         for other in [&one, &three] {
             knows(other, vec![]);
-            until("the connection is closed", || !other.is_connected(2)).await;
+            until_async("the connection is closed", || !other.is_connected(2)).await;
         }
         knows(&one, before[0].clone());
         knows(&three, before[2].clone());
@@ -92,7 +97,7 @@ fn members_connect_whether_they_know_the_new_key_or_not() {
         renew(&homes, "2");
         knows(&one, vec![]);
         knows(&three, vec![]);
-        until("the connection is closed", || !one.is_connected(2) && !three.is_connected(2)).await;
+        until_async("the connection is closed", || !one.is_connected(2) && !three.is_connected(2)).await;
         knows(&three, before[2].clone());
         three.reaches(&two).await;
         knows(&one, all(&old, &one));
@@ -215,7 +220,7 @@ fn certificates_are_issued_only_with_the_ca_key_and_for_valid_keys() {
         let mut raw = RawTls::dial(&one.url, Some(&homes.path("3"))).await;
         assert_eq!(raw.greet(greeting(3, 1)).await.expect("an answer").verdict, None);
         raw.write(&bytes_of(&Frame::Certify(key))).await;
-        until("it is cut", || one.figures(3).malformed == 1).await;
+        until_async("it is cut", || one.figures(3).malformed == 1).await;
         pause(std::time::Duration::ZERO).await;
     });
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::cluster::peer::fixture::{Board, options, run, until};
+use super::fixture::{Board, options, run};
+use crate::support::wait::until_async;
 
 #[test]
 fn simultaneous_connections_are_reduced_to_one() {
@@ -39,5 +40,5 @@ async fn goes_on(one: &Board, two: &Board) {
         one.reaches(two).await;
         two.reaches(one).await;
     }
-    until("connected", || one.is_connected(2) && two.is_connected(1)).await;
+    until_async("connected", || one.is_connected(2) && two.is_connected(1)).await;
 }

@@ -24,7 +24,11 @@ use smol::LocalExecutor;
 use solder::peer::{Options, PeerTable, Peers, Tls, TlsFiles};
 use tempfile::TempDir;
 
-use crate::{cluster::peer::{raw::{Raw, greeting}, fixture::{Board, options, run, until}}};
+use super::{
+    fixture::{Board, options, run},
+    raw::{Raw, greeting},
+};
+use crate::support::wait::until_async;
 
 const URL: &str = "https://127.0.0.1:0";
 
@@ -85,7 +89,7 @@ fn board(executor: &Rc<LocalExecutor<'static>>, id: u64, authority: &Authority, 
 
 async fn cannot_reach(one: &Board, two: &Board) {
     let (before, messages) = (one.figures(two.id.0).dials_failed, two.messages().len());
-    until("its attempts fail", || {
+    until_async("its attempts fail", || {
         one.heartbeat(two.id.0, 1);
         one.figures(two.id.0).dials_failed >= before + 2
     })
@@ -106,10 +110,10 @@ fn messages_go_both_ways() {
         two.reaches(&one).await;
         let large = crate::cluster::peer::fixture::append(1, 2, 0, 1_400_000);
         one.peers.send(large);
-        until("a large one comes whole", || two.messages().contains(&"append 0".to_owned())).await;
+        until_async("a large one comes whole", || two.messages().contains(&"append 0".to_owned())).await;
         let url = two.url.to_string();
         drop(two);
-        until("its end is noticed as without TLS", || one.lost() == [2]).await;
+        until_async("its end is noticed as without TLS", || one.lost() == [2]).await;
         let files = authority.issue(dir.path(), 2, GOOD);
         let two = Board::start_at(&executor, with(2, files), &url);
         two.knows(&[&one]);
@@ -172,13 +176,13 @@ fn a_caller_without_a_certificate_is_refused() {
         let _ = stream.write_all(&greeting(2, 1).encode()).await;
         let mut answer = Vec::new();
         assert!(stream.read_to_end(&mut answer).await.is_err() && answer.is_empty());
-        until("counted", || one.peers.totals().strangers_failed == 1).await;
+        until_async("counted", || one.peers.totals().strangers_failed == 1).await;
         let mut plain = Raw::dial(&one.url).await;
         plain.write(&greeting(2, 1).encode()).await;
         let mut answer = Vec::new();
         let _ = plain.socket.read_to_end(&mut answer).await;
         assert!(!answer.starts_with(b"SolderPe"), "without TLS, a client gets no greeting");
-        until("counted", || one.peers.totals().strangers_failed == 2).await;
+        until_async("counted", || one.peers.totals().strangers_failed == 2).await;
         assert!(one.peers.figures().is_empty());
     });
 }
@@ -235,7 +239,7 @@ fn files_are_read_again_when_they_change() {
         fs::write(&files[0], "-----BEGIN CERTIFICATE-----\nMIIB").expect("room");
         let url = three.url.to_string();
         drop(three);
-        until("the connection is lost", || one.lost() == [3]).await;
+        until_async("the connection is lost", || one.lost() == [3]).await;
         let three = Board::start_at(&executor, with(3, old.issue(dir.path(), 3, GOOD)), &url);
         one.reaches(&three).await;
         assert_ne!(one.figures(3).connections, connections);
@@ -325,7 +329,7 @@ fn a_flood_of_unfinished_handshakes() {
         }
         two.reaches(&one).await;
         one.reaches(&two).await;
-        until("all were taken", || one.peers.totals().accepted >= 200).await;
+        until_async("all were taken", || one.peers.totals().accepted >= 200).await;
         assert!(one.peers.totals().strangers_pushed_out > 100);
         drop(flood);
     });

@@ -10,7 +10,11 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{support::client::{Client, Trouble}, cluster::startup::boards::{command, until}};
+use super::commands::command;
+use crate::support::{
+    client::{Client, Trouble},
+    wait::until,
+};
 
 struct Demo {
     child: Child,

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{boards::until, support::server::Server};
+use crate::support::{server::Server, wait::until};
 
 /// An invitation with a host that refuses connections.
 fn invitation() -> String {

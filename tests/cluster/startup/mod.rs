@@ -1,18 +1,16 @@
 //! How boards start: as a new cluster, as a further member, after a lost majority, from a snapshot. And which boards are refused,
 //! with which messages.
 
-
-mod boards;
+mod commands;
 mod demo;
 mod empty;
 
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use boards::{Boards, solder, until};
 use serde_json::json;
+
+use self::commands::solder;
+use crate::support::{cluster::Cluster, wait::until};
 
 const EXISTING: &str = "--initial-cluster-state=existing";
 
@@ -21,48 +19,48 @@ const EXISTING_WORDS: &str = "--initial-cluster-state existing";
 
 #[test]
 fn a_fourth_board_joins_votes_and_is_removed() {
-    let mut boards = Boards::new(&["a", "b", "c", "d"]);
+    let mut boards = Cluster::named(&["a", "b", "c", "d"]);
     let (three, all) = (["a", "b", "c"], ["a", "b", "c", "d"]);
     three.iter().for_each(|name| boards.launch(name, &three, &[]));
     boards.put("a", "before", "1");
 
     boards.launch("d", &all, &[EXISTING]);
-    let text = boards.refused("d");
-    let advice = format!("`solder member add d --peer-urls={}` first", boards.peer_url("d"));
+    let text = boards.exit_message("d");
+    let advice = format!("`solder member add d --peer-urls={}` first", boards.peer("d"));
     assert!(text.contains("error validating peerURLs") && text.contains(&advice), "{text}");
 
     let id = boards.add("a", "d", true);
     boards.launch("d", &three[1..], &[EXISTING]);
-    let text = boards.refused("d");
+    let text = boards.exit_message("d");
     assert!(text.contains("couldn't find local name \"d\""), "{text}");
     boards.launch("d", &["a", "d"], &[EXISTING]);
-    let text = boards.refused("d");
+    let text = boards.exit_message("d");
     assert!(text.contains("member count is unequal: it has 4, --initial-cluster names 2"), "{text}");
 
     boards.launch("d", &all, &[EXISTING]);
     let serializable = json!({"key": "YmVmb3Jl", "serializable": true});
-    until("the learner has it", || boards.ask("d", "/v3/kv/range", &serializable)["count"] == "1");
+    until("the learner has it", || boards.call("d", "/v3/kv/range", &serializable)["count"] == "1");
     let answer = boards.client("d").put(b"k", b"v");
     assert!(format!("{answer:?}").contains("rpc not supported for learner"), "{answer:?}");
     let file = boards.home("d").join("snapshot");
     let endpoint = format!("--endpoints={}", boards.client("d").address());
     solder(&["snapshot", "save", file.to_str().expect("text"), &endpoint]);
 
-    boards.ask("b", "/v3/cluster/member/promote", &json!({"ID": id.to_string()}));
+    boards.call("b", "/v3/cluster/member/promote", &json!({"ID": id.to_string()}));
     boards.put("d", "after", "2");
-    until("d is in the member list", || boards.members("d").get("d") == Some(&id));
+    until("d is in the member list", || boards.member_ids("d").get("d") == Some(&id));
 
     // Restarts need none of the flags.
     boards.stop("d");
     boards.launch_with("d", &[]);
-    assert_eq!(boards.get("d", "after").as_deref(), Some("2"));
-    until("it has its name", || boards.members("a").get("d") == Some(&id));
+    assert_eq!(boards.value("d", "after").as_deref(), Some("2"));
+    until("it has its name", || boards.member_ids("a").get("d") == Some(&id));
 
-    boards.ask("a", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
-    let text = boards.refused("d");
+    boards.call("a", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
+    let text = boards.exit_message("d");
     assert!(text.contains("was removed from the cluster") && text.contains(EXISTING_WORDS), "{text}");
     boards.launch("d", &all, &[]);
-    let text = boards.refused("d");
+    let text = boards.exit_message("d");
     assert!(text.contains("was removed from the cluster"), "{text}");
     boards.put("a", "without", "3");
 }
@@ -73,11 +71,11 @@ fn a_fourth_board_joins_votes_and_is_removed() {
 fn the_first_leader_needs_no_timeout() {
     let all = ["a", "b", "c"];
     let slow = ["--heartbeat-interval=500", "--election-timeout=50000"];
-    let mut boards = Boards::new(&all);
+    let mut boards = Cluster::named(&all);
     for round in 0..2 {
         let begun = Instant::now();
         all.iter().for_each(|name| boards.launch(name, &all, &slow));
-        all.iter().for_each(|name| boards.serves(name));
+        all.iter().for_each(|name| boards.wait_until_serving(name));
         let took = begun.elapsed();
         assert!(took < Duration::from_secs(30), "round {round}: after {took:?}\n{}", boards.log("a"));
         all.iter().for_each(|name| boards.kill(name));
@@ -87,7 +85,7 @@ fn the_first_leader_needs_no_timeout() {
 /// From one member to three: each is added and then started, as in etcd's guide.
 #[test]
 fn one_becomes_three() {
-    let mut boards = Boards::new(&["a", "b", "c"]);
+    let mut boards = Cluster::named(&["a", "b", "c"]);
     boards.launch("a", &["a"], &[]);
     boards.put("a", "k", "v");
     boards.add("a", "b", false);
@@ -98,8 +96,8 @@ fn one_becomes_three() {
     boards.add("a", "c", false);
     boards.put("a", "two of three", "1");
     boards.launch("c", &["a", "b", "c"], &[EXISTING]);
-    assert_eq!(boards.get("c", "k").as_deref(), Some("v"));
-    until("all members are in the member list", || boards.members("c").len() == 3);
+    assert_eq!(boards.value("c", "k").as_deref(), Some("v"));
+    until("all members are in the member list", || boards.member_ids("c").len() == 3);
     boards.kill("a");
     boards.put("c", "without the first", "1");
 }
@@ -107,34 +105,34 @@ fn one_becomes_three() {
 #[test]
 fn a_wiped_disk_is_refused_by_the_asked_members() {
     let all = ["a", "b", "c"];
-    let mut boards = Boards::founded(&all);
+    let mut boards = Cluster::named(&all).bootstrap();
     boards.put("a", "k", "v");
-    let id = boards.members("a")["c"];
+    let id = boards.member_ids("a")["c"];
     boards.kill("c");
     boards.wipe("c");
     for state in ["--initial-cluster-state=new", EXISTING] {
         boards.launch("c", &all, &[state]);
-        let text = boards.refused("c");
+        let text = boards.exit_message("c");
         let wanted = format!("member c ({id:x}) has already been bootstrapped");
         assert!(text.contains(&wanted) && text.contains("`solder member remove"), "{text}");
         assert!(!boards.data_dir("c").exists(), "nothing is left behind");
     }
-    boards.ask("a", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
+    boards.call("a", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
     boards.launch("c", &all, &[]);
-    let text = boards.refused("c");
+    let text = boards.exit_message("c");
     assert!(text.contains("was removed from the cluster"), "{text}");
     boards.add("a", "c", true);
     boards.launch("c", &all, &[EXISTING]);
-    until("c serves", || boards.members("a").contains_key("c"));
+    until("c serves", || boards.member_ids("a").contains_key("c"));
 }
 
 /// The wiped board starts first, so it can ask no member. Its peers still recognize that it has other data than before.
 #[test]
 fn a_wiped_disk_is_refused_by_its_peers() {
     let all = ["a", "b", "c"];
-    let mut boards = Boards::founded(&all);
+    let mut boards = Cluster::named(&all).bootstrap();
     boards.put("a", "k", "v");
-    until("all members are in the member list", || boards.members("b").keys().eq(all.iter()));
+    until("all members are in the member list", || boards.member_ids("b").keys().eq(all.iter()));
     all.iter().for_each(|name| boards.kill(name));
     boards.wipe("c");
     boards.launch("c", &all, &[]);
@@ -142,16 +140,16 @@ fn a_wiped_disk_is_refused_by_its_peers() {
     until("begun", || boards.data_dir("c").join("member.toml").exists());
     boards.launch("a", &all, &[]);
     boards.launch("b", &all, &[]);
-    let text = boards.refused("c");
+    let text = boards.exit_message("c");
     assert!(text.contains("has already been bootstrapped, with other data than this board has"), "{text}");
-    assert_eq!(boards.get("b", "k").as_deref(), Some("v"));
+    assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
 }
 
 /// This board asked no member when it formed its cluster, and asks none now. The others, which it no longer knows, tell it.
 #[test]
 fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
     let all = ["a", "b", "c"];
-    let mut boards = Boards::new(&all);
+    let mut boards = Cluster::named(&all);
     boards.launch("a", &["a"], &[]);
     boards.put("a", "k", "v");
     boards.add("a", "b", false);
@@ -159,11 +157,11 @@ fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
     boards.put("b", "two", "1");
     boards.add("a", "c", false);
     boards.launch("c", &all, &[EXISTING]);
-    until("all members are in the member list", || boards.members("c").keys().eq(all.iter()));
+    until("all members are in the member list", || boards.member_ids("c").keys().eq(all.iter()));
     boards.kill("a");
     boards.wipe("a");
-    let refused = |boards: &mut Boards| {
-        let text = boards.refused("a");
+    let refused = |boards: &mut Cluster| {
+        let text = boards.exit_message("a");
         assert!(
             text.contains("has already been bootstrapped, with other data than this board has"),
             "{text}"
@@ -184,26 +182,26 @@ fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
     boards.launch("b", &all, &[]);
     boards.launch("c", &all, &[]);
     refused(&mut boards);
-    assert_eq!(boards.get("b", "k").as_deref(), Some("v"));
+    assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
     boards.put("c", "without the first", "1");
     // Follows the advice of the message.
-    let id = boards.members("b")["a"];
-    boards.ask("b", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
+    let id = boards.member_ids("b")["a"];
+    boards.call("b", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
     boards.wipe("a");
     boards.add("b", "a", false);
     boards.launch("a", &all, &[EXISTING]);
-    assert_eq!(boards.get("a", "k").as_deref(), Some("v"));
+    assert_eq!(boards.value("a", "k").as_deref(), Some("v"));
 }
 
 /// A single other board may be wrong about an address or the cluster, so it must not end a board that has data to lose.
 #[test]
 fn a_first_board_is_not_ended_by_a_peer_without_majority() {
-    let mut boards = Boards::new(&["a", "b"]);
+    let mut boards = Cluster::named(&["a", "b"]);
     boards.launch("a", &["a"], &[]);
     boards.put("a", "k", "v");
     boards.add("a", "b", false);
     boards.launch("b", &["a", "b"], &[EXISTING]);
-    until("both members are in the member list", || boards.members("b").keys().eq(["a", "b"]));
+    until("both members are in the member list", || boards.member_ids("b").keys().eq(["a", "b"]));
     // A killed board does not know which entries of its log are committed, until there is a majority again.
     boards.stop("b");
     boards.kill("a");
@@ -213,64 +211,65 @@ fn a_first_board_is_not_ended_by_a_peer_without_majority() {
     boards.launch("b", &["a", "b"], &[EXISTING]);
     until("a has ignored b", || boards.log("a").contains("ignoring member"));
     boards.put("a", "more", "1");
-    assert_eq!(boards.get("a", "k").as_deref(), Some("anew"));
+    assert_eq!(boards.value("a", "k").as_deref(), Some("anew"));
     // A board without data to lose ends.
     boards.kill("a");
     boards.wipe("a");
     boards.launch("a", &["a"], &[]);
-    let text = boards.refused("a");
+    let text = boards.exit_message("a");
     assert!(text.contains("has already been bootstrapped, with other data than this board has"), "{text}");
 }
 
 #[test]
 fn a_joining_board_asks_over_tls() {
     let (three, all) = (["a", "b", "c"], ["a", "b", "c", "d"]);
-    let mut boards = Boards::secured(&all);
+    let mut boards = Cluster::named(&all);
+    boards.use_tls();
     three.iter().for_each(|name| boards.launch(name, &three, &[]));
     boards.put("a", "k", "v");
     boards.add("b", "d", false);
     // With certificates of another CA, neither side trusts the other.
-    let flags = boards.flags();
-    boards.certify();
+    let flags = boards.flags.clone();
+    boards.use_tls();
     boards.launch("d", &all, &[EXISTING]);
     until("it says why", || boards.log("d").contains("need certificates of one CA"));
     assert!(!boards.data_dir("d").exists(), "the board made a data directory without knowing its id");
     boards.kill("d");
-    boards.set_flags(flags);
+    boards.flags = flags;
     boards.launch("d", &all, &[EXISTING]);
-    assert_eq!(boards.get("d", "k").as_deref(), Some("v"));
-    until("all members are in the member list", || boards.members("d").keys().eq(all.iter()));
+    assert_eq!(boards.value("d", "k").as_deref(), Some("v"));
+    until("all members are in the member list", || boards.member_ids("d").keys().eq(all.iter()));
 
     // Boards that form a cluster ask, too.
     boards.kill("d");
     boards.wipe("d");
     boards.launch("d", &all, &["--initial-cluster-state=new"]);
-    let text = boards.refused("d");
+    let text = boards.exit_message("d");
     assert!(text.contains("cluster ID mismatch") || text.contains("already been bootstrapped"), "{text}");
 }
 
 #[test]
 fn a_board_with_a_different_initial_cluster_is_refused() {
-    let mut boards = Boards::new(&["a", "b"]);
+    let mut boards = Cluster::named(&["a", "b"]);
     boards.launch("a", &["a"], &[]);
     boards.put("a", "k", "v");
     boards.launch("b", &["a", "b"], &[]);
-    let text = boards.refused("b");
+    let text = boards.exit_message("b");
     assert!(text.contains("cluster ID mismatch") && text.contains(EXISTING_WORDS), "{text}");
     boards.launch("b", &["b"], &[EXISTING]);
-    let text = boards.refused("b");
+    let text = boards.exit_message("b");
     assert!(text.contains("names no other member"), "{text}");
 }
 
 #[test]
 fn a_changed_name_is_accepted_and_changed_peer_urls_are_not() {
-    let mut boards = Boards::founded(&["a"]);
+    let mut boards = Cluster::named(&["a"]).bootstrap();
     boards.put("a", "k", "v");
     boards.stop("a");
     let url = "http://127.0.0.1:1";
     boards.launch_with("a", &["--name=b", &format!("--initial-advertise-peer-urls={url}"), EXISTING]);
-    assert_eq!(boards.get("a", "k").as_deref(), Some("v"));
-    until("the cluster knows its new name", || boards.members("a").contains_key("b"));
+    assert_eq!(boards.value("a", "k").as_deref(), Some("v"));
+    until("the cluster knows its new name", || boards.member_ids("a").contains_key("b"));
     let log = boards.log("a");
     assert!(log.contains("this board's name is b from now on, not a"), "{log}");
     assert!(log.contains(&format!("--initial-advertise-peer-urls={url} is ignored")), "{log}");
@@ -279,10 +278,10 @@ fn a_changed_name_is_accepted_and_changed_peer_urls_are_not() {
 #[test]
 fn a_lost_majority() {
     let all = ["a", "b", "c"];
-    let mut boards = Boards::founded(&all);
+    let mut boards = Cluster::named(&all).bootstrap();
     boards.put("a", "k", "v");
-    assert_eq!(boards.get("b", "k").as_deref(), Some("v"));
-    let old = boards.cluster_id("b");
+    assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
+    let old = boards.status_in_time("b").cluster;
     all.iter().for_each(|name| boards.kill(name));
     boards.wipe("c");
 
@@ -296,10 +295,10 @@ fn a_lost_majority() {
     boards.stop("b");
 
     boards.launch("b", &all, &["--force-new-cluster"]);
-    assert_eq!(boards.get("b", "k").as_deref(), Some("v"));
+    assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
     boards.put("b", "alone", "1");
-    assert_ne!(boards.cluster_id("b"), old);
-    assert_eq!(boards.members("b").keys().collect::<Vec<_>>(), ["b"]);
+    assert_ne!(boards.status_in_time("b").cluster, old);
+    assert_eq!(boards.member_ids("b").keys().collect::<Vec<_>>(), ["b"]);
     let log = boards.log("b");
     assert!(log.contains("--force-new-cluster: this board's data ends at term"), "{log}");
 
@@ -307,19 +306,19 @@ fn a_lost_majority() {
     boards.stop("b");
     boards.launch("b", &all, &["--force-new-cluster"]);
     boards.launch("a", &all, &[]);
-    assert_eq!(boards.get("b", "alone").as_deref(), Some("1"));
+    assert_eq!(boards.value("b", "alone").as_deref(), Some("1"));
     until("refused", || boards.log("a").contains("belongs to cluster"));
     assert!(boards.client("a").put(b"k", b"old").is_err(), "it has no majority");
     boards.kill("a");
     boards.wipe("a");
     boards.add("b", "a", true);
     boards.launch("a", &["a", "b"], &[EXISTING]);
-    until("a serves", || boards.members("b").contains_key("a"));
+    until("a serves", || boards.member_ids("b").contains_key("a"));
 }
 
 #[test]
 fn one_snapshot_restores_three_members() {
-    let mut boards = Boards::founded(&["a"]);
+    let mut boards = Cluster::named(&["a"]).bootstrap();
     boards.put("a", "k", "v");
     let scratch = tempfile::tempdir().expect("a directory");
     let file = scratch.path().join("snapshot");
@@ -328,18 +327,17 @@ fn one_snapshot_restores_three_members() {
     boards.kill("a");
 
     let all = ["x", "y", "z"];
-    let mut boards = Boards::new(&all);
+    let mut boards = Cluster::named(&all);
     for name in all {
-        fs::create_dir(boards.home(name)).expect("a directory");
         let data_dir = format!("--data-dir={}", boards.data_dir(name).display());
-        let cluster = format!("--initial-cluster={}", boards.cluster(&all));
-        let url = format!("--initial-advertise-peer-urls={}", boards.peer_url(name));
+        let cluster = format!("--initial-cluster={}", boards.initial_cluster(&all));
+        let url = format!("--initial-advertise-peer-urls={}", boards.peer(name));
         let (name, token) = (format!("--name={name}"), "--initial-cluster-token=again");
         solder(&["snapshot", "restore", file, &data_dir, &name, &cluster, &url, token]);
     }
     all.iter().for_each(|name| boards.launch(name, &all, &[]));
-    assert_eq!(boards.get("z", "k").as_deref(), Some("v"));
+    assert_eq!(boards.value("z", "k").as_deref(), Some("v"));
     boards.put("x", "new", "1");
-    assert_eq!(boards.get("y", "new").as_deref(), Some("1"));
-    until("all members are in the member list", || boards.members("z").keys().eq(all.iter()));
+    assert_eq!(boards.value("y", "new").as_deref(), Some("1"));
+    until("all members are in the member list", || boards.member_ids("z").keys().eq(all.iter()));
 }

@@ -1,6 +1,5 @@
 //! Raft: golden scripts (`tests/scripts/raft`), random runs, and invalid messages.
 
-
 mod board;
 mod random;
 mod relay;

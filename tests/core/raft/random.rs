@@ -2,7 +2,7 @@
 //! and changes of members and leaders. Raft's guarantees are checked after every step, and at the end that the cluster serves
 //! again.
 //!
-//! `SEED=n cargo test --test raft random` repeats one run, and `SEEDS=a..b` makes several. `BUG=AckBeforeSync` looks only for
+//! `SEED=n cargo test --test core raft::random` repeats one run, and `SEEDS=a..b` makes several. `BUG=AckBeforeSync` looks only for
 //! that deliberate bug.
 
 use crate::support::seeds;
@@ -543,7 +543,7 @@ fn random_clusters_keep_rafts_guarantees() {
                 terms += seen.leaders.len();
                 reads += seen.reads_done;
             }
-            Err(reason) => panic!("SEED={seed} cargo test --test raft random\n{reason}"),
+            Err(reason) => panic!("SEED={seed} cargo test --test core raft::random\n{reason}"),
         }
     }
     println!("{committed} entries committed in {terms} terms, {reads} reads answered");

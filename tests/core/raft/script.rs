@@ -1,7 +1,7 @@
 //! Golden scripts: a cluster that follows commands, and reports what it does.
 //!
 //! Boards have small hexadecimal ids. By default disks and stores finish at once, and messages wait until they are delivered.
-//! `UPDATE_GOLDENFILES=1 cargo test --test raft` writes the outputs anew.
+//! `UPDATE_GOLDENFILES=1 cargo test --test core raft::` writes the outputs anew.
 //!
 //! | command | does |
 //! |---|---|
@@ -42,7 +42,10 @@ use solder::types::{
     ProposalId, Start, Starts, Term,
 };
 
-use crate::{raft::{board::{Board, Disk, Store}, words}};
+use crate::raft::{
+    board::{Board, Disk, Store},
+    words,
+};
 
 type Told = Result<(), Box<dyn Error>>;
 

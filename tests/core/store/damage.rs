@@ -1,7 +1,7 @@
 //! Damaged bytes in the database, and invalid data from a peer: they are refused, or read as what they say. No process may end
 //! without an explanation.
 //!
-//! `SEED=n cargo test --test store_damage` repeats one run.
+//! `SEED=n cargo test --test core store::damage` repeats one run.
 
 use std::{ops::Range, panic, sync::Arc};
 
@@ -20,7 +20,7 @@ fn for_each_seed(run: impl Fn(Rng) + panic::RefUnwindSafe) {
     };
     for seed in seeds {
         if let Err(cause) = panic::catch_unwind(|| run(Rng::with_seed(seed))) {
-            eprintln!("SEED={seed} cargo test --test store_damage");
+            eprintln!("SEED={seed} cargo test --test core store::damage");
             panic::resume_unwind(cause);
         }
     }

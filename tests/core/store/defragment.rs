@@ -10,9 +10,7 @@ use std::{
 use solder::{store::*, types::*};
 use tempfile::TempDir;
 
-use crate::support::small_disk;
-
-use small_disk::small_disk;
+use crate::support::disk::SmallDisk;
 
 const HEADROOM_BYTES: u64 = 256 << 10;
 const OPTIONS: LmdbOptions =
@@ -300,8 +298,7 @@ fn a_wrong_copy_is_refused() {
 
 #[test]
 fn a_full_disk_is_reported_before_the_copy() {
-    let dir = dir();
-    let Some(_unmount) = small_disk(dir.path(), "16m") else { return };
+    let Some(dir) = SmallDisk::mount(16 << 20) else { return };
     let mut board = Board::open(&dir.path().join("db"));
     for n in 0..1000 {
         board.put(&format!("key-{n:04}"), vec![n as u8; 1500]);

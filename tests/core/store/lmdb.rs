@@ -1,11 +1,10 @@
 //! The store with the real LMDB: errors that only a real file can cause.
 
 use crate::support::runner;
-use crate::support::small_disk;
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, sync::Arc};
 
-use small_disk::small_disk;
+use crate::support::disk::SmallDisk;
 use solder::{store::*, types::*};
 
 const ROOMY: LmdbOptions =
@@ -131,8 +130,7 @@ fn the_map_grows_up_to_its_limit() {
 fn a_full_disk_changes_nothing_and_work_continues_later() {
     // The full disk is detected in a commit, or when the headroom is allocated.
     for headroom_bytes in [8 << 20, 64 << 10] {
-        let dir = dir();
-        let Some(_unmount) = small_disk(dir.path(), "512k") else { return };
+        let Some(dir) = SmallDisk::mount(512 << 10) else { return };
         let options = LmdbOptions { headroom_bytes, ..ROOMY };
         let ballast = dir.path().join("ballast");
         std::fs::write(&ballast, vec![0; 200 << 10]).expect("room for it");
@@ -202,8 +200,7 @@ fn mapped_bytes(file: &Path) -> u64 {
 
 #[test]
 fn space_is_reserved_ahead() {
-    let dir = dir();
-    let Some(_unmount) = small_disk(dir.path(), "512k") else { return };
+    let Some(dir) = SmallDisk::mount(512 << 10) else { return };
     let options = LmdbOptions { headroom_bytes: 200 << 10, ..ROOMY };
     let mut board = Board::open(&dir.path().join("db"), &options);
     board.store.secure_room().expect("there is room");
@@ -233,7 +230,7 @@ fn a_database_is_opened_once() {
     assert!(in_use(&alias), "by another path");
     let other = || {
         let mut process = runner::command(std::env::current_exe().expect("this test"));
-        process.args(["--ignored", "--exact", "opens_the_database_of_another_process"]);
+        process.args(["--ignored", "--exact", "store::lmdb::opens_the_database_of_another_process"]);
         process.env("STORE_LMDB_DIR", &database).output().expect("runs").status.success()
     };
     assert!(!other(), "another process");

@@ -1,6 +1,6 @@
 //! Golden scripts about the store, in `tests/scripts/store`: commands, each followed by the store's output.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test --test store` records the current output; then review the diff.
+//! `UPDATE_GOLDENFILES=1 cargo test --test core store::scripts` records the current output; then review the diff.
 //!
 //! ```text
 //! put KEY VALUE [lease=ID] [prev_kv] [ignore_value] [ignore_lease]      delete KEY [END] [prev_kv]

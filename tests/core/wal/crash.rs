@@ -6,7 +6,10 @@ use solder::{
     wal::{Faults, Options, Record, Recovered, Twin, Wal, WalError},
 };
 
-use crate::{support::seeds, wal::fixture::{Model, entry, hard_state, members, open, options}};
+use crate::{
+    support::seeds,
+    wal::fixture::{Model, entry, hard_state, members, open, options},
+};
 
 /// A board with its restarts.
 struct Board {
@@ -197,7 +200,7 @@ fn run(seed: u64, bugs: Bugs) -> Result<Seen, String> {
 fn nothing_synced_is_lost_and_nothing_is_invented() {
     for seed in seeds::asked_for(0..3000) {
         if let Err(what) = run(seed, Bugs::default()) {
-            panic!("SEED={seed} cargo test --test wal nothing_synced: {what}");
+            panic!("SEED={seed} cargo test --test core nothing_synced: {what}");
         }
     }
 }

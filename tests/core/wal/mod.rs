@@ -1,11 +1,10 @@
-//! The log on a simulated disk: crashes, damage at every byte, full and failing disks. `tests/wal_files` has real files.
-
+//! The log on a simulated disk: crashes, damage at every byte, full and failing disks. `tests/storage/wal_files` has real files.
 
 mod crash;
 mod damage;
+mod fixture;
 mod scripts;
 mod space;
-mod fixture;
 
 use solder::types::Index;
 

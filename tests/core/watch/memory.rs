@@ -1,9 +1,9 @@
-//! Measures the memory that an idle watcher needs. It is a test program of its own, so that no other test allocates meanwhile.
+//! Measures the memory that an idle watcher needs.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
+    cell::Cell,
     rc::Rc,
-    sync::atomic::{AtomicUsize, Ordering},
 };
 
 use solder::{
@@ -13,19 +13,22 @@ use solder::{
 
 struct Counting;
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
+thread_local! {
+    /// Counted per thread, because other tests allocate meanwhile. It wraps if a thread frees another thread's memory.
+    static HELD: Cell<usize> = const { Cell::new(0) };
+}
 
 // SAFETY: every call is passed on to the system's allocator unchanged.
 #[allow(unsafe_code)]
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        HELD.fetch_add(layout.size(), Ordering::Relaxed);
+        HELD.set(HELD.get().wrapping_add(layout.size()));
         // SAFETY: the caller keeps the allocator's conditions.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
-        HELD.fetch_sub(layout.size(), Ordering::Relaxed);
+        HELD.set(HELD.get().wrapping_sub(layout.size()));
         // SAFETY: the caller keeps the allocator's conditions.
         unsafe { System.dealloc(place, layout) }
     }
@@ -57,7 +60,7 @@ impl Event for Change {
 
 /// The bytes that one of so many idle watchers needs.
 fn weight(streams: usize, watches: usize, range: impl Fn(usize) -> KeyRange) -> usize {
-    let before = HELD.load(Ordering::Relaxed);
+    let before = HELD.get();
     let mut hub: Hub<Change> = Hub::new(Options::default(), Revision(1), Revision(-1));
     for place in 0..streams {
         let stream = hub.open();
@@ -86,7 +89,7 @@ fn weight(streams: usize, watches: usize, range: impl Fn(usize) -> KeyRange) -> 
         while hub.take(stream).is_some() {}
     }
     assert_eq!((hub.held_bytes(), hub.watchers()), (0, streams * watches));
-    (HELD.load(Ordering::Relaxed) - before) / (streams * watches)
+    (HELD.get() - before) / (streams * watches)
 }
 
 #[test]

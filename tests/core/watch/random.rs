@@ -2,7 +2,7 @@
 //! and the store may answer late. Each watcher must get exactly the changes that it wants, from its start on, in order, in whole
 //! revisions, and none twice. And the memory for events that were not taken yet must stay within its limits.
 //!
-//! `SEED=n cargo test --test watch random` repeats one run, and `SEEDS=n` makes that many.
+//! `SEED=n cargo test --test core watch::random` repeats one run, and `SEEDS=n` makes that many.
 
 use crate::support::seeds;
 use std::{collections::BTreeMap, ops::Range, time::Duration};
@@ -12,7 +12,10 @@ use solder::{
     watch::{Message, News, Options, StreamId, WatchId, WatchRequest},
 };
 
-use crate::{watch::{script::of_message, world::{Handle, World}}};
+use crate::watch::{
+    script::of_message,
+    world::{Handle, World},
+};
 
 const STEPS: u32 = 2000;
 
@@ -61,7 +64,7 @@ fn random() {
             (game.told, game.doomed)
         });
         let (more, gone) = game.unwrap_or_else(|cause| {
-            eprintln!("repeat it with: SEED={seed} cargo test --test watch random");
+            eprintln!("repeat it with: SEED={seed} cargo test --test core watch::random");
             std::panic::resume_unwind(cause)
         });
         (told, doomed) = (told + more, doomed + gone);

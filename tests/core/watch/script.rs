@@ -1,6 +1,6 @@
 //! Golden scripts about watches. Each line is an event, followed by the hub's output.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test --test watch` records the current output; then review the diff.
+//! `UPDATE_GOLDENFILES=1 cargo test --test core watch::` records the current output; then review the diff.
 //!
 //! ```text
 //! open STREAM..   close STREAM      watch STREAM ID KEY [END] [start=] [prev_kv] [no_put] [no_delete] [notify=SECONDS]

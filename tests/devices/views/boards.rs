@@ -2,33 +2,34 @@
 
 use std::{
     fmt::Write as _,
-    fs, io,
-    io::{Read as _, Write as _},
+    fs,
+    io::{self, Read as _, Write as _},
     net::{SocketAddr, TcpStream},
     path::PathBuf,
     process::{Child, Stdio},
     time::Duration,
 };
 
-use crate::{support::{
-        cluster::Cluster,
-        http::{Connection, Request},
-        runner,
-        server::{binary, free_address},
-    }, devices::views::model::{BOARDS, Board, CABLE, Kind, OUTPUTS}};
+use super::model::{BOARDS, Board, CABLE, Kind, OUTPUTS};
+use crate::support::{
+    cluster::Cluster,
+    http::{Connection, Request},
+    runner,
+    server::{binary, free_address},
+};
 
 /// Longer than a board may take to answer a command.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-pub struct Boards {
-    pub cluster: Cluster,
+pub(crate) struct Boards {
+    pub(crate) cluster: Cluster,
     /// Where each board serves pigpio's protocol for the lines of each board.
     pigpio: Vec<Vec<SocketAddr>>,
 }
 
 /// What a client was told.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub(crate) enum Answer {
     Done(String),
     /// The command will not be carried out.
     Refused(String),
@@ -37,7 +38,7 @@ pub enum Answer {
 }
 
 impl Boards {
-    pub fn start() -> Boards {
+    pub(crate) fn start() -> Boards {
         let addresses = || (0..BOARDS).map(|_| free_address()).collect();
         let boards =
             Boards { cluster: Cluster::of(BOARDS), pigpio: (0..BOARDS).map(|_| addresses()).collect() };
@@ -54,13 +55,13 @@ impl Boards {
     }
 
     /// What the board's sensor has from now on.
-    pub fn measure(&self, board: usize, text: &str) {
+    pub(crate) fn measure(&self, board: usize, text: &str) {
         let (file, new) = (self.sensor(board), self.cluster.home(board).join("sensor.new"));
         fs::write(&new, text).and_then(|()| fs::rename(new, file)).expect("it can be written");
     }
 
     /// Writes the settings of a board. They count from its next start on.
-    pub fn configure(&mut self, place: usize, board: &Board, broker: Option<SocketAddr>) {
+    pub(crate) fn configure(&mut self, place: usize, board: &Board, broker: Option<SocketAddr>) {
         let cables: Vec<String> =
             OUTPUTS.iter().map(|line| format!("GPIO{line}=GPIO{}", line + CABLE)).collect();
         let pigpio: Vec<String> = (0..BOARDS)
@@ -97,7 +98,7 @@ impl Boards {
     }
 
     /// Begins a command at the endpoint of one board.
-    pub fn begin(&self, at: usize, arguments: &[&str]) -> Child {
+    pub(crate) fn begin(&self, at: usize, arguments: &[&str]) -> Child {
         let mut command = runner::command(binary());
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.env("SOLDER_ENDPOINTS", self.cluster.address(at).to_string());
@@ -106,23 +107,23 @@ impl Boards {
     }
 
     /// Runs a command: its status, output and errors.
-    pub fn solder(&self, at: usize, arguments: &[&str]) -> (i32, String, String) {
+    pub(crate) fn solder(&self, at: usize, arguments: &[&str]) -> (i32, String, String) {
         finish(self.begin(at, arguments))
     }
 
     /// The same for a command that changes something.
-    pub fn command(&self, at: usize, arguments: &[&str]) -> Answer {
+    pub(crate) fn command(&self, at: usize, arguments: &[&str]) -> Answer {
         answer(self.begin(at, arguments))
     }
 
-    pub fn http(&self, at: usize, method: &str, path: &str, body: &str) -> io::Result<(u16, String)> {
+    pub(crate) fn http(&self, at: usize, method: &str, path: &str, body: &str) -> io::Result<(u16, String)> {
         let mut connection = Connection::open_within(self.cluster.address(at), PATIENCE)?;
         let body = (!body.is_empty()).then_some(body.as_bytes());
         let answer = connection.call(&Request { method, path, headers: &[], body })?;
-        Ok((answer.status, answer.text()))
+        Ok((answer.status, answer.text().to_owned()))
     }
 
-    pub fn put(&self, at: usize, path: &str, body: &str) -> Answer {
+    pub(crate) fn put(&self, at: usize, path: &str, body: &str) -> Answer {
         match self.http(at, "PUT", path, body) {
             Ok((200..300, text)) => Answer::Done(text),
             Ok((status, text)) => refusal(format!("{status}: {text}")),
@@ -134,7 +135,7 @@ impl Boards {
     }
 
     /// A connection with pigpio's protocol at one board, for the lines of another or its own.
-    pub fn pigpio(&self, at: usize, of: usize) -> io::Result<Pigpio> {
+    pub(crate) fn pigpio(&self, at: usize, of: usize) -> io::Result<Pigpio> {
         let stream = TcpStream::connect_timeout(&self.pigpio[at][of], PATIENCE)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         Ok(Pigpio(stream))
@@ -148,7 +149,7 @@ fn finish(command: Child) -> (i32, String, String) {
 }
 
 /// Waits for what a command says.
-pub fn answer(command: Child) -> Answer {
+pub(crate) fn answer(command: Child) -> Answer {
     match finish(command) {
         (0, output, _) => Answer::Done(output),
         (_, _, errors) => refusal(errors),
@@ -161,14 +162,14 @@ fn refusal(text: String) -> Answer {
     if is_final { Answer::Refused(text) } else { Answer::Unknown(text) }
 }
 
-pub struct Pigpio(TcpStream);
+pub(crate) struct Pigpio(TcpStream);
 
 impl Pigpio {
-    pub fn read(&mut self, line: u32) -> io::Result<i32> {
+    pub(crate) fn read(&mut self, line: u32) -> io::Result<i32> {
         self.call(3, line, 0)
     }
 
-    pub fn write(&mut self, line: u32, is_on: bool) -> io::Result<i32> {
+    pub(crate) fn write(&mut self, line: u32, is_on: bool) -> io::Result<i32> {
         self.call(4, line, is_on.into())
     }
 

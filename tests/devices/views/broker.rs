@@ -2,8 +2,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
-    io::{Read as _, Write as _},
+    fs,
+    io::{self, Read as _, Write as _},
     net::{SocketAddr, TcpStream},
     path::Path,
     process::{Child, Command, Stdio},
@@ -15,7 +15,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{support::server::free_address, devices::views::{home_assistant, model::Model, views::{Scope, Table, View, view}}};
+use super::{
+    home_assistant,
+    model::Model,
+    views::{Scope, Table, View, view},
+};
+use crate::support::server::free_address;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -26,18 +31,18 @@ fn program() -> Option<&'static str> {
         .find(|path| Path::new(path).exists())
 }
 
-pub fn is_installed() -> bool {
+pub(crate) fn is_installed() -> bool {
     program().is_some()
 }
 
-pub struct Broker {
-    pub address: SocketAddr,
+pub(crate) struct Broker {
+    pub(crate) address: SocketAddr,
     /// `None`: it is Home Assistant's.
     own: Option<(Child, TempDir)>,
 }
 
 impl Broker {
-    pub fn start() -> Broker {
+    pub(crate) fn start() -> Broker {
         if home_assistant::script().is_some() {
             let broker = Broker { address: home_assistant::BROKER, own: None };
             broker.wait();
@@ -58,7 +63,7 @@ impl Broker {
     }
 
     /// As an update does it: the retained messages stay.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         match &mut self.own {
             Some((child, folder)) => {
                 kill_process(Pid::from_child(child), Signal::TERM).expect("it runs");
@@ -89,7 +94,7 @@ impl Broker {
         }
     }
 
-    pub fn publish(&self, topic: &str, text: &str, is_retained: bool) -> io::Result<()> {
+    pub(crate) fn publish(&self, topic: &str, text: &str, is_retained: bool) -> io::Result<()> {
         let mut stream = self.connect()?;
         let body = [&(topic.len() as u16).to_be_bytes(), topic.as_bytes(), text.as_bytes()].concat();
         let length = [body.len() as u8 | 0x80, (body.len() >> 7) as u8];
@@ -100,7 +105,7 @@ impl Broker {
     }
 
     /// All retained messages by their topics.
-    pub fn retained(&self) -> io::Result<BTreeMap<String, String>> {
+    pub(crate) fn retained(&self) -> io::Result<BTreeMap<String, String>> {
         let mut stream = self.connect()?;
         stream.write_all(b"\x82\x06\x00\x01\x00\x01#\x00")?;
         stream.write_all(&[0xc0, 0])?;
@@ -129,7 +134,7 @@ impl Broker {
     }
 
     /// Everything must be unavailable while no board publishes.
-    pub fn without_publisher(&self) -> View {
+    pub(crate) fn without_publisher(&self) -> View {
         let is_offline = |messages: BTreeMap<String, String>| {
             messages.get("solder/bridge").is_some_and(|text| text == "offline")
         };
@@ -144,7 +149,7 @@ impl Broker {
     }
 
     /// What the retained messages say of the devices.
-    pub fn view(&self, model: &Model) -> View {
+    pub(crate) fn view(&self, model: &Model) -> View {
         view("the broker".to_owned(), Scope::Devices, self.says(model))
     }
 

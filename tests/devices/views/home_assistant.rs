@@ -9,13 +9,16 @@ use std::{
     sync::OnceLock,
 };
 
-use crate::{devices::views::{model::{Model, Process}, views::{self, Scope, Table, View}}};
+use super::{
+    model::{Model, Process},
+    views::{self, Scope, Table, View},
+};
 
 /// The script's broker.
-pub const BROKER: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 18830));
+pub(crate) const BROKER: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 18830));
 
 /// `None`: the runs do without.
-pub fn script() -> Option<&'static PathBuf> {
+pub(crate) fn script() -> Option<&'static PathBuf> {
     static SCRIPT: OnceLock<Option<PathBuf>> = OnceLock::new();
     let find = || {
         let script = PathBuf::from(env::var_os("HOME_ASSISTANT")?);
@@ -34,12 +37,12 @@ fn output(arguments: &[&str]) -> io::Result<String> {
     }
 }
 
-pub fn run(arguments: &[&str]) {
+pub(crate) fn run(arguments: &[&str]) {
     output(arguments).unwrap_or_else(|error| panic!("Home Assistant's script {arguments:?}: {error}"));
 }
 
 /// What Home Assistant shows of the devices. It calls the lamp of m0 `switch.m0_lamp`.
-pub fn view(model: &Model) -> View {
+pub(crate) fn view(model: &Model) -> View {
     views::view("Home Assistant".to_owned(), Scope::Devices, says(model))
 }
 

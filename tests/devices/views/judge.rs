@@ -5,10 +5,10 @@ use std::{
     fmt::Write as _,
 };
 
-use crate::devices::views::views::{Scope, View};
+use super::views::{Scope, View};
 
 /// What the views agree on, or an account of what each says of the devices on which they do not.
-pub fn judge(
+pub(crate) fn judge(
     expected: &BTreeMap<String, Vec<String>>,
     views: &[View],
 ) -> Result<BTreeMap<String, String>, String> {

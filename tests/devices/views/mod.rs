@@ -10,17 +10,6 @@
 //! `SEED=7` repeats the steps of a run, and `SEEDS=0..1000` makes many. `STEPS=100` is the length of a run, and `TRACE=1` prints each step as
 //! it happens. `HOME_ASSISTANT=path/to/ha` also asks a real Home Assistant.
 
-use crate::support::seeds;
-use crate::support;
-
-pub mod boards;
-pub mod broker;
-pub mod home_assistant;
-pub mod judge;
-pub mod model;
-pub mod run;
-pub mod views;
-
 use std::{
     env,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -28,7 +17,16 @@ use std::{
     thread,
 };
 
-use crate::{support::server::is_etcd, devices::views::run::Run};
+use super::views::run::Run;
+use crate::support::{self, seeds, server::skip_on_etcd, skip};
+
+mod boards;
+mod broker;
+mod home_assistant;
+mod judge;
+mod model;
+mod run;
+mod views;
 
 /// So few that they take a minute.
 const STEPS: usize = 14;
@@ -38,11 +36,11 @@ const AT_A_TIME: usize = 3;
 
 #[test]
 fn all_views_agree() {
-    if is_etcd() {
+    if skip_on_etcd() {
         return;
     }
     if !broker::is_installed() {
-        return support::net::loudly("SKIPPED: tests/device_views needs mosquitto, which is not installed");
+        return skip::missing("the program mosquitto");
     }
     let steps = env::var("STEPS").map_or(STEPS, |steps| steps.parse().expect("STEPS is a number"));
     let seeds = Mutex::new(seeds::asked_for(0..3));
@@ -58,7 +56,7 @@ fn all_views_agree() {
                         catch_unwind(run).unwrap_or_else(|_| Err("the test itself has failed".to_owned()));
                     if let Err(why) = ended {
                         println!(
-                            "{why}\n\nagain: SEED={seed} STEPS={steps} cargo test --test device_views\n"
+                            "{why}\n\nagain: SEED={seed} STEPS={steps} cargo test --test integration devices::views\n"
                         );
                         failed.lock().expect("no panic holds it").push(seed);
                     }
@@ -72,7 +70,11 @@ fn all_views_agree() {
 
 #[test]
 fn a_wrong_message_at_the_broker_is_noticed() {
-    if !is_etcd() && broker::is_installed() && home_assistant::script().is_none() {
+    if !broker::is_installed() {
+        skip::missing("the program mosquitto");
+    } else if home_assistant::script().is_some() {
+        skip::unsupported("Home Assistant can follow only one run");
+    } else if !skip_on_etcd() {
         Run::new(0).notices_a_wrong_message().unwrap_or_else(|why| panic!("{why}"));
     }
 }

@@ -12,7 +12,14 @@ use fastrand::Rng;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::{devices::views::{boards::{Answer, Boards, answer}, broker::Broker, home_assistant, judge::judge, model::{BOARDS, BUTTONS, Kind, Model, OUTPUTS, Process, WIRED, full, other}, views::{Page, View, expected}}};
+use super::{
+    boards::{Answer, Boards, answer},
+    broker::Broker,
+    home_assistant,
+    judge::judge,
+    model::{BOARDS, BUTTONS, Kind, Model, OUTPUTS, Process, WIRED, full, other},
+    views::{Page, View, expected},
+};
 
 /// By then the wires of a device with a new name have moved.
 const MOVED: Duration = Duration::from_secs(5);
@@ -29,7 +36,7 @@ const PRESS_EVERY: Duration = Duration::from_millis(1200);
 /// So many steps may pass without a look at the views.
 const UNSEEN_MAX: u32 = 5;
 
-pub struct Run {
+pub(crate) struct Run {
     seed: u64,
     rng: Rng,
     model: Model,
@@ -48,7 +55,7 @@ pub struct Run {
 type Judged = Result<(), String>;
 
 impl Run {
-    pub fn new(seed: u64) -> Run {
+    pub(crate) fn new(seed: u64) -> Run {
         let mut rng = Rng::with_seed(seed);
         let (model, mut boards, broker) = (Model::of_three_boards(), Boards::start(), Broker::start());
         let publisher = rng.usize(0..BOARDS);
@@ -64,7 +71,7 @@ impl Run {
     }
 
     /// The error tells what has happened, and what each view said.
-    pub fn go(mut self, steps: usize) -> Judged {
+    pub(crate) fn go(mut self, steps: usize) -> Judged {
         let result = self.steps(steps);
         result.map_err(|why| {
             let logs = (0..BOARDS).map(|at| format!("\nm{at}: {}", self.boards.cluster.log_tail(at)));
@@ -493,7 +500,7 @@ impl Run {
     }
 
     /// Lets the broker tell something else than all others. The error: the judge has not found that.
-    pub fn notices_a_wrong_message(mut self) -> Judged {
+    pub(crate) fn notices_a_wrong_message(mut self) -> Judged {
         self.settle()?;
         self.broker.publish("solder/m0/dimmer", "on", true).map_err(|error| error.to_string())?;
         let account = judge(&expected(&self.model), &self.views()).expect_err("the broker is wrong");

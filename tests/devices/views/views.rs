@@ -13,21 +13,25 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{support::http::{Connection, Request, Stream}, devices::views::{boards::Boards, model::{CABLE, Kind, Model, Process, full, other}}};
+use super::{
+    boards::Boards,
+    model::{CABLE, Kind, Model, Process, full, other},
+};
+use crate::support::http::{Connection, Request, Stream};
 
 /// By `m0/lamp`. A wire is an entry, too: `m0/lamp from m1/button`.
-pub type Table = BTreeMap<String, String>;
+pub(crate) type Table = BTreeMap<String, String>;
 
 #[derive(Clone, Debug)]
-pub struct View {
-    pub name: String,
-    pub scope: Scope,
+pub(crate) struct View {
+    pub(crate) name: String,
+    pub(crate) scope: Scope,
     /// The error: the view did not answer.
-    pub says: Result<Table, String>,
+    pub(crate) says: Result<Table, String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum Scope {
     /// All devices and their wires.
     Whole,
     /// All devices.
@@ -36,7 +40,7 @@ pub enum Scope {
     Part,
 }
 
-pub fn view(name: String, scope: Scope, says: io::Result<Table>) -> View {
+pub(crate) fn view(name: String, scope: Scope, says: io::Result<Table>) -> View {
     View { name, scope, says: says.map_err(|error| error.to_string()) }
 }
 
@@ -79,7 +83,7 @@ fn at_once(boards: &[usize], ask: impl Fn(usize) -> Vec<View> + Sync) -> Vec<Vie
 
 impl Boards {
     /// Asks the boards that run.
-    pub fn views(&self, model: &Model, pages: &[Page]) -> Vec<View> {
+    pub(crate) fn views(&self, model: &Model, pages: &[Page]) -> Vec<View> {
         at_once(&model.running(), |at| {
             let devices = self.http(at, "GET", "/devices", "").and_then(|(_, text)| of_overview(&text));
             let mut views = vec![
@@ -95,7 +99,7 @@ impl Boards {
     }
 
     /// The views that take more time: commands, and pigpio's protocol for the lines of each board.
-    pub fn slow_views(&self, model: &Model) -> Vec<View> {
+    pub(crate) fn slow_views(&self, model: &Model) -> Vec<View> {
         let running = model.running();
         at_once(&running, |at| {
             let lines = |of: &usize| {
@@ -207,13 +211,13 @@ fn of_columns(text: &str) -> Table {
 }
 
 /// A browser that shows the page of one board the whole time, and connects again when that was away.
-pub struct Page {
+pub(crate) struct Page {
     table: Arc<Mutex<Result<Table, String>>>,
     is_closed: Arc<AtomicBool>,
 }
 
 impl Page {
-    pub fn open(boards: &Boards, at: usize) -> Page {
+    pub(crate) fn open(boards: &Boards, at: usize) -> Page {
         let (table, is_closed) =
             (Arc::new(Mutex::new(Err("nothing yet".to_owned()))), Arc::new(AtomicBool::new(false)));
         let (address, seen, ended) = (boards.cluster.address(at), table.clone(), is_closed.clone());
@@ -274,7 +278,7 @@ fn follow(connection: Connection, seen: &Mutex<Result<Table, String>>, ended: &A
 }
 
 /// What all devices and wires may be now: for each the states that are possible.
-pub fn expected(model: &Model) -> BTreeMap<String, Vec<String>> {
+pub(crate) fn expected(model: &Model) -> BTreeMap<String, Vec<String>> {
     let mut expected = BTreeMap::new();
     for (at, board) in model.boards.iter().enumerate() {
         for (name, device) in &board.devices {

@@ -7,7 +7,12 @@ use std::{
     thread,
 };
 
-use crate::{support::{runner, server::Server}, joining::discovery::{get, service::Service, strangers::{everywhere, outward}}};
+use super::{
+    get,
+    service::Service,
+    strangers::{everywhere, outward},
+};
+use crate::support::{runner, server::Server, skip};
 
 /// Runs the command. Returns status, standard output and standard error.
 fn run(arguments: &[&str], endpoint: &str) -> (i32, String, String) {
@@ -35,11 +40,11 @@ fn a_url_that_others_can_use() {
     if let Some(outside) = outward(server.address().port()) {
         let path =
             url.strip_prefix(&format!("http://{outside}")).unwrap_or_else(|| panic!("{url}: not {outside}"));
-        let size = get(outside, &format!("{path}/_config/size")).text();
+        let size = get(outside, &format!("{path}/_config/size")).text().to_owned();
         assert!(size.contains("\"value\":\"5\""), "{size}");
         assert!(!errors.contains("warning"), "{errors}");
     } else {
-        println!("SKIPPED: NO URL FOR OTHERS WAS MADE: this machine has no address but loopback");
+        skip::unsupported("this machine has only a loopback address");
     }
     assert!(errors.contains("on 5 boards, within 7 days"), "{errors}");
     let (_, again, _) = run(&[], &server.address().to_string());

@@ -17,6 +17,7 @@ use crate::support::{
     client::Client,
     http::{Connection, Request},
     server::free_address,
+    skip,
 };
 
 /// Enough for discovery and an election on a slow machine.
@@ -31,7 +32,7 @@ pub(crate) struct Etcd {
 /// The path of etcd. If there is none, a clear message says that these tests were skipped.
 pub(crate) fn binary() -> Option<PathBuf> {
     let Some(binary) = env::var_os("ETCD").map(PathBuf::from) else {
-        println!("SKIPPED: NO ETCD MEMBER HAS TRIED DISCOVERY: set ETCD=/path/to/etcd");
+        skip::missing("ETCD=/path/to/etcd, version 3.5 or 3.6");
         return None;
     };
     assert!(binary.is_file(), "ETCD={}: no such file", binary.display());

@@ -2,7 +2,13 @@
 
 use std::{net::SocketAddr, path::PathBuf, thread, time::Duration};
 
-use crate::{support::{cluster::Cluster, server::Server}, joining::discovery::{etcd::{self, Etcd}, members, service::Service, token}};
+use super::{
+    etcd::{self, Etcd},
+    members,
+    service::Service,
+    token,
+};
+use crate::support::{cluster::Cluster, server::Server};
 
 /// Starts as many members as the token is for, with a pause between them, and then one more, which comes too late.
 fn bootstrap(etcd: &PathBuf, service: SocketAddr, size: u8, pause: Duration) {
@@ -61,7 +67,7 @@ fn by_a_separate_service_one_after_the_other() {
 #[test]
 fn by_a_follower_of_three() {
     let Some(etcd) = etcd::binary() else { return };
-    let mut cluster = Cluster::of(3);
+    let cluster = Cluster::of(3);
     let follower = cluster.follower();
     bootstrap(&etcd, cluster.address(follower), 3, Duration::from_millis(200));
 }

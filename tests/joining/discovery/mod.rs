@@ -1,7 +1,7 @@
 //! Discovery with real processes: clusters that serve a token, restarts, strangers, the command, and real etcd members.
 //!
-//! The rules of the protocol are tested in `tests/gateway/discovery.rs`. The tests with real etcd members need a binary of
-//! version 3.5 or 3.6, since 3.7 has no such discovery: `ETCD=/usr/bin/etcd cargo test --test discovery`.
+//! The rules of the protocol are tested in `tests/api/gateway/discovery.rs`. The tests with real etcd members need a binary of
+//! version 3.5 or 3.6, since 3.7 has no such discovery: `ETCD=/usr/bin/etcd cargo test --test integration discovery::`.
 
 mod command;
 mod etcd;
@@ -33,7 +33,7 @@ fn token(address: SocketAddr, size: u8) -> (String, String) {
     let url = answer.text();
     assert_eq!(answer.status, 200, "{url}");
     let path = url.strip_prefix(&format!("http://{address}")).expect("the address that was asked").to_owned();
-    (url, path)
+    (url.to_owned(), path)
 }
 
 fn register(address: SocketAddr, token: &str, id: &str) -> Answer {
@@ -59,16 +59,18 @@ fn members(address: SocketAddr, token: &str) -> (Vec<String>, String) {
 /// All members share a token: it is created at one, filled at another, and waited for at a third.
 #[test]
 fn any_member_of_a_cluster_answers() {
-    let mut cluster = Cluster::of(3);
+    let cluster = Cluster::of(3);
     let leader = cluster.leader();
     let [first, second] = [(leader + 1) % 3, (leader + 2) % 3].map(|place| cluster.address(place));
     let leader = cluster.address(leader);
     let (_, token) = token(first, 3);
     assert_eq!(register(leader, &token, "1").status, 201);
     let mut waiting = Connection::open(second).expect("it listens");
-    waiting.send(&Request::get(&format!("{token}?recursive=true&wait=true&waitIndex=3"))).expect("it reads");
+    waiting
+        .write_request(&Request::get(&format!("{token}?recursive=true&wait=true&waitIndex=3")))
+        .expect("it reads");
     assert_eq!(register(first, &token, "2").status, 201);
-    let told = waiting.receive(false).expect("an answer").text();
+    let told = waiting.receive().text().to_owned();
     assert!(
         told.contains(&format!("\"key\":\"{token}/2\"")) && told.contains("\"createdIndex\":3"),
         "{told}"

@@ -11,11 +11,12 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::{support::{
-        http::{Connection, Request},
-        runner,
-        server::free_address,
-    }, joining::discovery::{get, token}};
+use super::{get, token};
+use crate::support::{
+    http::{Connection, Request},
+    runner,
+    server::free_address,
+};
 
 const START_MAX: Duration = Duration::from_secs(30);
 

@@ -5,10 +5,12 @@ use std::net::{SocketAddr, UdpSocket};
 use solder::types::limits;
 use tempfile::TempDir;
 
-use crate::{support::{
-        http::Request,
-        server::{Server, free_address},
-    }, joining::discovery::{ask, get, register, token}};
+use super::{ask, get, register, token};
+use crate::support::{
+    http::Request,
+    server::{Server, free_address},
+    skip,
+};
 
 /// An address of this machine that is not loopback. A datagram socket knows it without sending anything.
 pub(crate) fn outward(port: u16) -> Option<SocketAddr> {
@@ -34,7 +36,7 @@ pub(crate) fn everywhere(args: &[&str]) -> (Server, TempDir) {
 fn strangers_may_not_create_tokens() {
     let (closed, _home) = everywhere(&[]);
     let Some(outside) = outward(closed.address().port()) else {
-        println!("SKIPPED: NOTHING WAS ASKED FROM ELSEWHERE: this machine has no address but loopback");
+        skip::unsupported("this machine has only a loopback address");
         return;
     };
     let refused = get(outside, "/new");
@@ -53,7 +55,7 @@ fn strangers_may_not_create_tokens() {
     let refused = get(outside, "/new");
     let text =
         format!("{most} discovery tokens were made from this address: another can be made in 120 minutes\n");
-    assert_eq!((refused.status, refused.text()), (429, text));
+    assert_eq!((refused.status, refused.text()), (429, &*text));
     // Requests from the board itself are not limited, as long as there is room.
     (0..=most).for_each(|_| drop(token(public.address(), 3)));
 }

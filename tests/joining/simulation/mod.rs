@@ -1,9 +1,9 @@
 //! One token makes one cluster: boards form a cluster by a discovery service, with random events from seeds.
 //!
 //! ```text
-//! cargo test --test founding                                   a thousand seeds and more, and the deliberate bugs that they must find
-//! SEED=17 cargo test --test founding seeds                     one of them
-//! SEEDS=1000..99000 cargo test --release --test founding seeds minutes
+//! cargo test --test integration joining::simulation                                   a thousand seeds and more, and the deliberate bugs that they must find
+//! SEED=17 cargo test --test integration simulation::seeds                     one of them
+//! SEEDS=1000..99000 cargo test --release --test integration simulation::seeds minutes
 //! ```
 //!
 //! The decisions are those of the real code: `join::turn`, and the service's registry on a real store. The events around them are
@@ -11,16 +11,14 @@
 //! and the end of its token; strangers that know the token; boards that lose their power after each step, their data, or their
 //! whole card.
 
-#[path = "../seeds/mod.rs"]
-pub(crate) mod seeds;
-
 mod board;
 mod service;
 mod world;
 
 use std::ops::Range;
 
-use world::{Bend, Report, World};
+use self::world::{Bend, Report, World};
+use crate::support::seeds;
 
 const SEEDS: Range<u64> = 0..1500;
 
@@ -33,7 +31,7 @@ fn seeds() {
     for seed in seeds.clone() {
         match World::new(seed, None).run() {
             Ok(report) => total.add(&report),
-            Err(why) => panic!("SEED={seed} cargo test --test founding seeds\n    {why}"),
+            Err(why) => panic!("SEED={seed} cargo test --test integration simulation::seeds\n    {why}"),
         }
     }
     eprintln!("{} seeds: {total:?}", seeds.end - seeds.start);

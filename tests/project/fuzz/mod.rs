@@ -3,8 +3,9 @@
 //! `FUZZ_SECONDS=600` runs longer, and `FUZZ_SEED=..` repeats a run. An input that fails is kept in `target/fuzz/`. For fuzzing
 //! guided by coverage, see `fuzz/README.md`.
 
-#[path = "../../fuzz/targets/mod.rs"]
-pub mod targets;
+#[path = "../../../fuzz/targets/mod.rs"]
+#[allow(unreachable_pub, reason = "shared with the fuzz crate")]
+mod targets;
 
 mod mutate;
 mod seeds;
@@ -17,7 +18,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{project::fuzz::{mutate::Mutator, targets::{ALL, Target}}};
+use super::fuzz::{
+    mutate::Mutator,
+    targets::{ALL, Target},
+};
 
 const SECONDS: u64 = 2;
 

@@ -1,4 +1,4 @@
-//! Writes the generated seeds of the corpora: `UPDATE_GOLDENFILES=1 cargo test --test fuzz`.
+//! Writes the generated seeds of the corpora: `UPDATE_GOLDENFILES=1 cargo test --test integration fuzz::`.
 
 use std::{env, fs, sync::Arc};
 
@@ -20,7 +20,7 @@ use solder::{
 };
 use tempfile::TempDir;
 
-use crate::project::fuzz::root;
+use super::root;
 
 fn commands() -> Vec<(&'static str, Command)> {
     let put = |key: &str, value: &str, lease| PutRequest {
@@ -283,6 +283,9 @@ fn seeds_are_written_on_request() {
         if env::var("UPDATE_GOLDENFILES").as_deref() == Ok("1") {
             fs::write(&path, &bytes).expect("the corpus can be written");
         }
-        assert!(path.exists(), "{name} is missing: UPDATE_GOLDENFILES=1 cargo test --test fuzz");
+        assert!(
+            path.exists(),
+            "{name} is missing: UPDATE_GOLDENFILES=1 cargo test --test integration fuzz::"
+        );
     }
 }

@@ -1,15 +1,21 @@
-//! Tests of the simulator's judges: their own unit tests, and random histories that must be accepted, and refused once they are
-//! falsified.
+//! Tests of the checkers: unit tests for each, and random histories that must be accepted, and rejected once they are falsified.
 
-use crate::checkers;
-#[path = "judges/model.rs"]
+mod linearizable;
+mod marks;
 mod model;
-#[path = "judges/spoil.rs"]
+mod progress;
+mod promises;
+mod raft_safety;
+mod roles;
 mod spoil;
+mod truth;
+mod watches;
 
-use judges::linearizable::judge;
-
-use crate::{checker_tests::{model::Run, spoil::{SPOILS, Sight}}};
+use self::{
+    model::Run,
+    spoil::{SPOILS, Sight},
+};
+use crate::checkers::linearizable::judge;
 
 const SEEDS: u64 = 3_000;
 

@@ -5,10 +5,13 @@
 
 use solder::types::{Bytes, KeyRev, Revision};
 
-use crate::{checkers::{
+use crate::{
+    checker_tests::model::{Run, Step},
+    checkers::{
         history::{Answer, At, Kv, Op},
         truth::Event,
-    }, checker_tests::model::{Run, Step}};
+    },
+};
 
 pub(crate) struct Spoil {
     pub(crate) name: &'static str,

@@ -6,7 +6,7 @@
 use solder::{raft::Node, types::NodeId};
 
 use super::{
-    judges::Verdict,
+    checkers::Verdict,
     knobs::{MILLI, SECOND},
     nemesis::Fault,
     world::{Happening, World},

@@ -12,7 +12,7 @@ use solder::{
 use super::{
     Micros,
     boards::Board,
-    judges::{
+    checkers::{
         Verdict,
         history::{self, At, CallId, Kv, Op},
         progress::Standing,

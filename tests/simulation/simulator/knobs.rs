@@ -152,10 +152,10 @@ impl Timing {
 }
 
 impl Knobs {
-    /// Draws the settings of an ordinary seed. Half of them are swarm worlds.
+    /// Draws the settings of an ordinary seed. Three in four are swarm worlds.
     pub fn of_seed(rng: &mut fastrand::Rng) -> Knobs {
         let knobs = Knobs::draw(rng);
-        if rng.bool() { knobs.into_swarm(rng) } else { knobs }
+        if rng.u32(..4) > 0 { knobs.into_swarm(rng) } else { knobs }
     }
 
     /// Replaces the faults with a few frequent kinds. The run is shorter, because more happens in each second.

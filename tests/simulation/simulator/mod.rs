@@ -12,7 +12,7 @@
 //! The code of raft, wal, store and replica is the real one. Simulated are the things around it: networks, disks, power, clients,
 //! and the threads that run it. So every order of events can occur, and can be repeated.
 //!
-//! Half of the seeds use swarm testing: a few kinds of fault at high rates, some aimed at elections and divergent logs (`ambush`).
+//! Most seeds use swarm testing: a few kinds of fault at high rates, some aimed at elections and divergent logs (`ambush`).
 //!
 //! Situations that occur too rarely at random are played step by step (`stories`), in worlds that look for one particular bug.
 //!
@@ -26,8 +26,6 @@ mod ambush;
 mod boards;
 mod clients;
 mod database;
-#[path = "judges/mod.rs"]
-pub mod judges;
 pub mod knobs;
 mod nemesis;
 mod network;
@@ -37,14 +35,16 @@ mod trace;
 mod world;
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     panic::{self, AssertUnwindSafe},
+    sync::Once,
 };
 
 use solder::types::{Bug, Bugs};
 
 pub use self::world::Report;
 use self::{knobs::Knobs, world::World};
+use crate::checkers;
 
 /// Virtual time in microseconds.
 pub type Micros = u64;
@@ -86,7 +86,12 @@ pub fn run_without_bug(seed: u64, bug: Bug) -> Result<Report, Failure> {
 /// Runs one world. A failed assertion in the code under test is a failure of the run, too.
 pub fn run_with(seed: u64, knobs: Knobs, bugs: Bugs) -> Result<Report, Failure> {
     let run = || World::new(seed, knobs, bugs)?.run();
-    let reason = match panic::catch_unwind(AssertUnwindSafe(run)) {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(capture_panics);
+    IS_SIMULATING.set(true);
+    let outcome = panic::catch_unwind(AssertUnwindSafe(run));
+    IS_SIMULATING.set(false);
+    let reason = match outcome {
         Ok(Ok(report)) => return Ok(report),
         Ok(Err(reason)) => reason,
         Err(_) => LAST_PANIC.take(),
@@ -94,10 +99,17 @@ pub fn run_with(seed: u64, knobs: Knobs, bugs: Bugs) -> Result<Report, Failure> 
     Err(Failure { seed, reason })
 }
 
-thread_local!(static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) });
+thread_local! {
+    static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
+    static IS_SIMULATING: Cell<bool> = const { Cell::new(false) };
+}
 
-/// Keeps the text of a panic for the report with the seed, and does not print it. Otherwise, the tests would print thousands of
-/// panics.
-pub fn quiet_panics() {
-    panic::set_hook(Box::new(|panic| LAST_PANIC.set(panic.to_string())));
+/// Stores the message of a panic inside a simulation for the report of its seed. Deliberate bugs would otherwise print thousands of
+/// panics. Other panics are printed as usual.
+fn capture_panics() {
+    let print = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| match IS_SIMULATING.get() {
+        true => LAST_PANIC.set(panic.to_string()),
+        false => print(panic),
+    }));
 }

@@ -13,8 +13,8 @@ use solder::{
 use super::{
     Micros,
     boards::Image,
+    checkers::Verdict,
     clients::Asker,
-    judges::Verdict,
     knobs::{MILLI, SECOND, Timing},
     stories::Story,
     trace,

@@ -13,11 +13,11 @@ use solder::{
 use super::{
     Micros,
     boards::Board,
-    clients::Asker,
-    judges::{
+    checkers::{
         Verdict,
         roles::{self, Roles},
     },
+    clients::Asker,
     knobs::SECOND,
     world::World,
 };

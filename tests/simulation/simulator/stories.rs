@@ -12,8 +12,8 @@ use solder::{
 use super::{
     Micros,
     boards::{Image, Running},
+    checkers::{Verdict, history::Op},
     clients::{Asked, Asker},
-    judges::{Verdict, history::Op},
     knobs::{MILLI, SECOND},
     nemesis::Fault,
     world::{Happening, World},

@@ -13,8 +13,7 @@ use solder::{
 use super::{
     Micros,
     boards::{self, Board, Content, Step},
-    clients::{Arrival, Asked, Client, Follower, Told},
-    judges::{
+    checkers::{
         Verdict,
         history::History,
         linearizable,
@@ -22,6 +21,7 @@ use super::{
         raft_safety::{Safety, View},
         truth::Truth,
     },
+    clients::{Arrival, Asked, Client, Follower, Told},
     knobs::{Disk, Knobs, MILLI, Network, SECOND, Timing},
     nemesis::{Fault, Nemesis},
     network::{self, Wires},

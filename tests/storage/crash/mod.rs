@@ -7,10 +7,6 @@
 //! `ROUNDS=50` is for the long run. Full disks are file systems in memory, which only root can mount. Without root, those tests
 //! print that they are skipped.
 
-use crate::support;
-
-mod book;
-
 use std::{
     env,
     sync::atomic::{AtomicBool, Ordering},
@@ -21,12 +17,17 @@ use std::{
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{support::{
-        client::{Client, Trouble},
-        disk::SmallDisk,
-        follower::Follower,
-        server::{Server, is_etcd},
-    }, storage::crash::book::{Book, Outcome, PREFIX, Put, Writer}};
+use super::crash::book::{Book, Outcome, PREFIX, Put, Writer};
+use crate::support::{
+    self,
+    client::{Client, Trouble},
+    disk::SmallDisk,
+    follower::Follower,
+    server::{Server, is_etcd},
+    skip,
+};
+
+mod book;
 
 const WRITERS: usize = 64;
 
@@ -184,7 +185,7 @@ fn stopped_under_64_writers() {
 /// A disk for the server alone. `None`: this machine cannot provide one.
 fn small_disk() -> Option<SmallDisk> {
     if is_etcd() {
-        crate::support::net::loudly("SKIPPED: etcd ends itself when its disk is full");
+        skip::unsupported("etcd exits when its disk is full");
         return None;
     }
     SmallDisk::mount(DISK_BYTES)

@@ -2,9 +2,9 @@
 
 mod basics;
 mod directory;
+mod fixture;
 mod founding;
 mod queues;
 mod refound;
-mod fixture;
 mod trouble;
 mod watching;

@@ -5,17 +5,20 @@ use std::{net::SocketAddr, sync::Mutex, thread, time::Duration};
 use serde_json::json;
 use solder::types::Revision;
 
-use crate::{checkers::history::{Answer, At, CallId, History, Kv, Op}, support::client::{Cas, Client, Row, Rows, Trouble, b64, revision}};
+use crate::{
+    checkers::history::{Answer, At, CallId, History, Kv, Op},
+    support::client::{Cas, Client, Row, Rows, Trouble, b64, revision},
+};
 
-pub const KEYS: [&[u8]; 5] = [b"h/a", b"h/b", b"h/c", b"h/d", b"h/e"];
+pub(crate) const KEYS: [&[u8]; 5] = [b"h/a", b"h/b", b"h/c", b"h/d", b"h/e"];
 
 /// Compactions leave this many revisions, so that there is a past to read.
 const KEPT: i64 = 200;
 
 /// The history of all clients. Its clock counts the entries.
 #[derive(Default)]
-pub struct Book {
-    pub history: History,
+pub(crate) struct Book {
+    pub(crate) history: History,
     now: u64,
 }
 
@@ -31,7 +34,7 @@ impl Book {
     }
 }
 
-pub struct Clerk {
+pub(crate) struct Clerk {
     number: u64,
     /// Clients of the servers. The first one is used now.
     clients: Vec<Client>,
@@ -46,7 +49,7 @@ pub struct Clerk {
 }
 
 impl Clerk {
-    pub fn new(number: u64, addresses: &[SocketAddr], seed: u64) -> Clerk {
+    pub(crate) fn new(number: u64, addresses: &[SocketAddr], seed: u64) -> Clerk {
         let rng = fastrand::Rng::with_seed(seed ^ (number + 1) << 32);
         // A killed server breaks the connections, so waiting long is useless.
         let client = |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(5));
@@ -54,18 +57,18 @@ impl Clerk {
         Clerk { number, clients, excused: &[], rng, values: 0, revision: 1, seen: 0 }
     }
 
-    pub fn excusing(mut self, excused: &'static [&'static str]) -> Clerk {
+    pub(crate) fn excusing(mut self, excused: &'static [&'static str]) -> Clerk {
         self.excused = excused;
         self
     }
 
-    pub fn patient_for(mut self, patience: Duration) -> Clerk {
+    pub(crate) fn patient_for(mut self, patience: Duration) -> Clerk {
         self.clients = self.clients.into_iter().map(|client| client.patient_for(patience)).collect();
         self
     }
 
     /// Makes one call and waits for its result. `watched`: earlier history is no longer needed.
-    pub fn call(&mut self, book: &Mutex<Book>, watched: i64) {
+    pub(crate) fn call(&mut self, book: &Mutex<Book>, watched: i64) {
         let key = KEYS[self.rng.usize(..KEYS.len())];
         let op = match self.rng.u8(..100) {
             0..35 => Op::Put { key: key.into(), value: self.value() },
@@ -93,7 +96,7 @@ impl Clerk {
     }
 
     /// Reads the newest value of every key, however long that takes.
-    pub fn look_at_all(&mut self, book: &Mutex<Book>) {
+    pub(crate) fn look_at_all(&mut self, book: &Mutex<Book>) {
         for key in KEYS {
             self.ask(book, Op::Get { key: key.into(), at: At::Newest, serializable: false });
         }

@@ -9,10 +9,6 @@
 //! The judge is the simulator's. A call without an answer may have taken effect, once, at any later time. `ROUNDS=50` is for the
 //! long run, and `SEED=..` repeats the clients' calls (not their results).
 
-use crate::support;
-
-pub mod clerk;
-
 use std::{
     env,
     sync::{
@@ -26,13 +22,20 @@ use std::{
 use solder::types::{KeyRev, Revision};
 use tempfile::TempDir;
 
-use crate::{checkers::{
+use super::history::clerk::{Book, Clerk, KEYS};
+use crate::{
+    checkers::{
         linearizable::judge,
         truth::{EMPTY, Event, Truth},
-    }, support::{
+    },
+    support::{
+        self,
         follower::{Change, Follower},
         server::Server,
-    }, storage::history::clerk::{Book, Clerk, KEYS}};
+    },
+};
+
+pub(crate) mod clerk;
 
 const CLIENTS: u64 = 6;
 

@@ -1,7 +1,6 @@
 //! Commands that delete very many keys, with the running binary: no client ever sees a part of one, whenever the power fails, and
 //! none needs more memory than may be pending.
 
-
 use std::{
     collections::BTreeSet,
     env,
@@ -25,6 +24,7 @@ use crate::support::{
     follower::Follower,
     hold::Hold,
     server::{Server, free_address, is_etcd},
+    skip,
 };
 
 const PREFIX: &[u8] = b"big/";
@@ -120,7 +120,7 @@ fn half_done(server: &Server) -> Option<(Index, u32)> {
 #[test]
 fn a_delete_that_is_interrupted_often_is_one_delete() {
     if is_etcd() {
-        return crate::support::net::loudly("SKIPPED: it looks into the database");
+        return skip::unsupported("this test reads Solder's database");
     }
     let home = TempDir::new().expect("a temporary directory");
     let mut server = Server::stopped(home.path(), &SMALL);
@@ -166,7 +166,7 @@ fn a_delete_that_is_interrupted_often_is_one_delete() {
 #[test]
 fn a_half_done_delete_is_finished_after_force_new_cluster() {
     if is_etcd() {
-        return crate::support::net::loudly("SKIPPED: it looks into the database");
+        return skip::unsupported("this test reads Solder's database");
     }
     let home = TempDir::new().expect("a temporary directory");
     let urls = [0, 1].map(|_| format!("http://{}", free_address()));

@@ -12,8 +12,8 @@ use solder::{
     wal::{Directory, Disk, Known, Options, Record, Slot, Wal},
 };
 
-use crate::support::runner;
-use crate::storage::wal_files::fixture::{Model, entry, hard_state, members, open, options};
+use super::fixture::{Model, entry, hard_state, members, open, options};
+use crate::support::{runner, skip};
 
 fn found(path: &Path, options: &Options) -> Model {
     open(Directory::open(path).expect("a directory"), options, 0, 1).expect("a good log").1.into()
@@ -153,10 +153,11 @@ fn a_real_disk_that_is_full() {
         command.args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(directory.path());
         command.output().is_ok_and(|output| output.status.success())
     };
-    if !mount("64k") {
-        let text = b"SKIPPED: a full disk: mounting a small file system needs root\n";
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), text);
+    if !skip::require_root("to mount a file system") {
         return;
+    }
+    if !mount("64k") {
+        return skip::unsupported("the kernel does not allow mounting a tmpfs");
     }
     let _unmount = Unmount(directory.path().into());
     let path = directory.path().join("wal");
@@ -501,7 +502,7 @@ fn an_older_log_continues_in_a_new_segment() {
     assert_eq!((recovered.last(), recovered.committed), (EntryId::new(2, 8), Some(EntryId::new(2, 7))));
 }
 
-/// Writes a sample of a new format: `cargo test --test wal -- --ignored write_a_sample`. Existing samples are not changed.
+/// Writes a sample of a new format: `cargo test --test integration -- --ignored write_a_sample`. Existing samples are not changed.
 #[test]
 #[ignore = "writes into the source tree"]
 fn write_a_sample() {

@@ -12,7 +12,7 @@ use crate::{
     replica::{Answer, Event},
     types::{
         AutopilotChange, Bytes, Command, Error, MemberRow, MembershipChange, NodeId, Payload, RoleChange,
-        Term, notes::WAITING_FOR,
+        Term, notes::WAITING_FOR, scaled,
     },
 };
 
@@ -250,7 +250,7 @@ impl Core {
         autopilot::Settings {
             voters_max: row.voters_max as usize,
             replace_after: Duration::from_secs(replace_after_s.into()),
-            steady: if self.autopilot.is_founding { Duration::ZERO } else { STEADY },
+            steady: if self.autopilot.is_founding { Duration::ZERO } else { scaled(STEADY) },
             blind: self.silence_max(),
             bugs: self.options.bugs,
         }

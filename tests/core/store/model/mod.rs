@@ -23,7 +23,7 @@ fn for_each_seed(test: &str, all: Range<u64>, run: impl Fn(u64) -> u64 + panic::
         .map(|seed| match panic::catch_unwind(|| run(seed)) {
             Ok(operations) => operations,
             Err(cause) => {
-                eprintln!("\nto repeat: SEED={seed} cargo test --test store_model {test}\n");
+                eprintln!("\nto repeat: SEED={seed} cargo test --test core {test}\n");
                 panic::resume_unwind(cause)
             }
         })

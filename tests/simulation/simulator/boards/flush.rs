@@ -7,7 +7,7 @@ use solder::{
 };
 
 use super::{
-    super::{judges::Verdict, world::World},
+    super::{checkers::Verdict, world::World},
     Flush, Step,
 };
 

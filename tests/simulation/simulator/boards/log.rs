@@ -11,7 +11,7 @@ use solder::{
 use super::{
     super::{
         Micros,
-        judges::Verdict,
+        checkers::Verdict,
         knobs::{MILLI, SECOND},
         world::World,
     },

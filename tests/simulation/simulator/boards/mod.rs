@@ -30,8 +30,8 @@ use solder::{
 pub(super) use self::content::Content;
 use super::{
     Micros,
+    checkers::{Verdict, marks::Marks, promises::Promises, raft_safety::View},
     database::Database,
-    judges::{Verdict, marks::Marks, promises::Promises, raft_safety::View},
     knobs::Timing,
     network,
     pilot::Pilot,

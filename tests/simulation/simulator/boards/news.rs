@@ -3,7 +3,7 @@
 use solder::{raft::Memory, replica::Event, types::NodeId};
 
 use super::super::{
-    judges::Verdict,
+    checkers::Verdict,
     knobs::{MILLI, SECOND},
     world::{Happening, World},
 };

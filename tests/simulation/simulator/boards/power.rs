@@ -12,8 +12,8 @@ use solder::{
 
 use super::{
     super::{
+        checkers::{Verdict, marks::Marks, promises::Promises},
         database::Database,
-        judges::{Verdict, marks::Marks, promises::Promises},
         knobs::{Bounds, MILLI, SECOND, Timing},
         pilot::Pilot,
         trace,

@@ -10,7 +10,7 @@ use solder::{
 
 use super::{
     super::{
-        judges::{Verdict, truth},
+        checkers::{Verdict, truth},
         knobs::MILLI,
         world::World,
     },

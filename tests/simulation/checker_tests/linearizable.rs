@@ -2,12 +2,10 @@
 
 use solder::types::{Bytes, KeyRev, Revision};
 
-use super::{
-    super::{
-        history::{Answer, At, History, Kv, Op},
-        truth::{Event, Truth},
-    },
-    judge,
+use crate::checkers::{
+    history::{Answer, At, History, Kv, Op},
+    linearizable::judge,
+    truth::{Event, Truth},
 };
 
 /// A history in a short form: each call with the times of its invocation and its answer, in the order of invocation.

@@ -30,8 +30,6 @@ mod lives;
 mod looks;
 mod needs;
 mod order;
-#[cfg(test)]
-mod tests;
 
 use self::effects::Effects;
 use super::{Verdict, history::History, truth::Truth};

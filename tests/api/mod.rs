@@ -1,0 +1,7 @@
+//! The client API: HTTP, JSON and gRPC, compatibility with etcd, and behaviour under overload.
+
+mod conformance;
+mod differential;
+mod gateway;
+mod http;
+mod overload;

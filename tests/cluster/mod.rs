@@ -1,0 +1,7 @@
+//! Clusters with a static member list: startup, membership, the peer protocol, and faults.
+
+mod faults;
+pub(crate) mod members;
+mod peer;
+mod real_time;
+mod startup;

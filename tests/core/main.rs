@@ -1,0 +1,23 @@
+//! Tests of `solder-core` without sockets or servers. They are compiled with optimizations.
+
+extern crate solder_core as solder;
+
+mod device;
+mod lease;
+mod raft;
+mod released;
+mod snapshot;
+mod store;
+mod types;
+mod wal;
+mod watch;
+
+/// The parts of `tests/support` that need no server.
+#[path = "../support"]
+pub mod support {
+    pub mod disk;
+    pub mod golden;
+    pub mod runner;
+    pub mod seeds;
+    pub mod skip;
+}

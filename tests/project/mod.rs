@@ -1,0 +1,6 @@
+//! Checks of the repository itself: documentation, module layers, packaging and fuzz targets.
+
+mod docs;
+mod fuzz;
+mod layers;
+mod packages;
