@@ -165,7 +165,16 @@ impl<'a> Plan<'a> {
             }
             Step::Demote(_) | Step::Remove(_) => (voters, reached),
         };
-        reached > voters / 2
+        reached > voters / 2 && self.keeps_working_majority(step)
+    }
+
+    /// A voter whose link works in one direction only counts as reachable, but acknowledges nothing. So a reachable voter is demoted
+    /// only if a majority of the remaining voters has caught up.
+    fn keeps_working_majority(&self, step: Step) -> bool {
+        let Step::Demote(id) = step else { return true };
+        let remaining = || self.voters().filter(|voter| voter.id != id);
+        self.voters().any(|voter| voter.id == id && voter.unreached_for.is_some())
+            || remaining().filter(|voter| voter.is_caught_up).count() > remaining().count() / 2
     }
 
     fn next(&self) -> Option<Step> {

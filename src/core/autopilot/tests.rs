@@ -228,6 +228,13 @@ fn an_unsteady_learner_is_never_fit() {
     }
 }
 
+/// Voter 2 may be heard over a link that works in one direction only. Without voter 3, nothing could be committed.
+#[test]
+fn no_reachable_voter_is_demoted_until_the_others_have_caught_up() {
+    tells(1, "1 2~ 3~", "");
+    tells(1, "1 2~ 3", "-2@0 -3@0");
+}
+
 #[test]
 fn surplus_voters_are_demoted() {
     tells(3, "1 2 3 4 5", "-5@0 -4@0");
