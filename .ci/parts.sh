@@ -135,9 +135,8 @@ part_package_build() {
     export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=0
     export RUSTFLAGS='-C opt-level=0 -C debug-assertions=off'
     eval "$(tests/tools/arm-toolchain --env)"
-    # packaging/build generates the manual with the host binary in `speaker`. Without one, it would rebuild
-    # target/debug/solder while the tests are using that file.
-    step env speaker="$PWD/$release_binary" packaging/build arm64 armhf
+    # Without a host binary, packaging/build would rebuild target/debug/solder while the tests are using that file.
+    step env SOLDER_HOST_BINARY="$release_binary" packaging/build arm64 armhf
 }
 
 part_packages() { step tests/system/packages.sh target/ci-packages; }
