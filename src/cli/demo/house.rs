@@ -2,7 +2,13 @@
 //!
 //! Each board has a lamp and a button. The first three have a sensor, too, whose file this process writes, and another output.
 
-use std::{fs, io, path::Path, thread, time::Duration};
+use std::{
+    fs::File,
+    io::{self, Write},
+    path::Path,
+    thread,
+    time::Duration,
+};
 
 use crate::{
     devices::{Change, Measured, Told, add_past},
@@ -131,17 +137,18 @@ pub(super) fn remember(data_dir: &Path, board: usize) -> io::Result<()> {
 /// The sensors have another value now and then, until this process ends. Errors: they have none.
 pub(super) fn weather(dir: &Path, boards: usize) -> io::Result<()> {
     let files: Vec<_> = (0..boards.min(BOARDS.len())).map(|board| sensor(dir, board)).collect();
-    let write = move || {
-        let now = now_s();
-        let values = files.iter().zip(&BOARDS).map(|(file, board)| (file, temperature(board.weather, now)));
-        values.into_iter().try_for_each(|(file, value)| fs::write(file, format!("{value:.1}\n")))
+    let write = move |create| {
+        files.iter().zip(&BOARDS).try_for_each(|(path, board)| {
+            let mut file = File::options().write(true).truncate(true).create(create).open(path)?;
+            file.write_all(format!("{:.1}\n", temperature(board.weather, now_s())).as_bytes())
+        })
     };
-    write()?;
+    write(true)?;
     let change = move || {
         loop {
             thread::sleep(CHANGES_EVERY);
-            // Its directory is removed at the end.
-            if write().is_err() {
+            // A new file would keep the directory from being removed when the demo ends.
+            if write(false).is_err() {
                 return;
             }
         }
