@@ -7,7 +7,10 @@ use std::{
 };
 
 use super::{board::Board, lamp::PATIENCE};
-use crate::support::{server::Server, wait::until_ok};
+use crate::support::{
+    server::{Server, free_address},
+    wait::until_ok,
+};
 
 fn board() -> Board {
     Board(Server::with(&["--no-mdns"]))
@@ -52,7 +55,7 @@ fn a_service_outlives_its_board() {
 #[test]
 fn the_status_tells_what_has_failed() {
     let board = board();
-    let closed = TcpListener::bind("0.0.0.0:0").expect("a free port").local_addr().expect("bound");
+    let closed = free_address();
     board.run(&["service", "add", "web", "--port", &closed.port().to_string()]);
     let overview =
         wait_for_output(&board, &["status"], |status, output| status == 1 && output.contains("refused"));

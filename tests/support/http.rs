@@ -61,7 +61,8 @@ impl Connection {
     /// Opens a connection with a very small receive buffer, so that the server can soon send nothing more if the client does not
     /// read.
     pub fn open_narrow(address: SocketAddr) -> io::Result<Connection> {
-        let socket = net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
+        let socket =
+            net::socket_with(AddressFamily::INET, SocketType::STREAM, net::SocketFlags::CLOEXEC, None)?;
         set_socket_recv_buffer_size(&socket, 2048)?;
         net::connect(&socket, &address)?;
         Connection::over(TcpStream::from(socket))

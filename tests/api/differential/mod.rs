@@ -27,7 +27,6 @@ use super::differential::{
     judge::Said,
 };
 use crate::support::{
-    self,
     cluster::Cluster,
     http::{Connection, Request},
     server::Server,

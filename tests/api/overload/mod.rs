@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 
 use super::overload::witness::Witness;
 use crate::support::{
-    self,
     client::{b64, prefix_end},
     follower::Follower,
     http::{Connection, PATIENCE, Request},

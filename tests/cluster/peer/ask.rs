@@ -11,6 +11,7 @@ use super::{
     fixture::{Board, CLUSTER, pause, run},
     raw::{Raw, RawListener, greeting},
 };
+use crate::support::wait::until;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -76,6 +77,7 @@ fn each_kind_of_failure_is_reported() {
         let silent = trouble(url.clone(), Duration::from_millis(50)).await;
         assert_eq!(silent, format!("{url}: no answer in 50ms"));
         drop(listener);
+        until("the port is closed", || std::net::TcpStream::connect(("127.0.0.7", url.port)).is_err());
         let gone = trouble(url.clone(), PATIENCE).await;
         assert!(gone.starts_with(&format!("{url}: Connection refused")), "{gone}");
         let one = Board::start(&executor, 1);

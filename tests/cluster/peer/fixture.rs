@@ -14,7 +14,7 @@ use solder::{
     types::{Bytes, ClusterId, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term},
 };
 
-use crate::support::wait::until_async;
+use crate::support::wait::{TIMEOUT, until_async, until_ok};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 
@@ -57,7 +57,8 @@ impl Board {
 
     pub(crate) fn start_at(executor: &Rc<LocalExecutor<'static>>, options: Options, url: &str) -> Board {
         let url = PeerUrl::parse(url).expect("a URL");
-        let listener = PeerListener::bind(&url).expect("a free port");
+        // A process that another test is starting can hold a copy of the previous listener for a moment.
+        let listener = until_ok(TIMEOUT, || PeerListener::bind(&url));
         let url = PeerUrl { port: listener.address().port(), ..url };
         let id = options.member;
         let rng = fastrand::Rng::with_seed(id.0);

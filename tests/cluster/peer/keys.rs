@@ -24,7 +24,7 @@ use super::{
     fixture::{Board, options, pause, run},
     raw::{Raw, greeting},
 };
-use crate::support::wait::until_async;
+use crate::support::wait::{TIMEOUT, until_async, until_ok};
 
 /// Each board has the others' keys in its table, and keeps connections to them.
 fn all_know_each_other(homes: &Homes, boards: &[&Board]) {
@@ -421,12 +421,12 @@ fn a_board_starts_to_use_its_key() {
         let url = format!("https://0.0.0.0:{}", plain.port);
         assert!(bind(&url).err().expect("it is in use").contains("another program listens there"));
         one.peers.close_listeners().await;
-        let listener = bind(&url).expect("it is free now");
+        let listener = until_ok(TIMEOUT, || bind(&url));
         assert!(
             one.peers.listen(vec![listener], Some(Tls::Board(homes.path("5")))).is_err(),
             "there is nothing"
         );
-        let listener = bind(&url).expect("it was not taken");
+        let listener = until_ok(TIMEOUT, || bind(&url));
         one.peers.listen(vec![listener], Some(Tls::Board(homes.path("1")))).expect("good files");
         let url = PeerUrl { is_tls: true, ..plain.clone() };
         homes.member("2");

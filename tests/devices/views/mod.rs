@@ -18,7 +18,7 @@ use std::{
 };
 
 use super::views::run::Run;
-use crate::support::{self, seeds, server::skip_on_etcd, skip};
+use crate::support::{seeds, server::skip_on_etcd, skip};
 
 mod boards;
 mod broker;

@@ -19,7 +19,6 @@ use tempfile::TempDir;
 
 use super::crash::book::{Book, Outcome, PREFIX, Put, Writer};
 use crate::support::{
-    self,
     client::{Client, Trouble},
     disk::SmallDisk,
     follower::Follower,

@@ -29,7 +29,6 @@ use crate::{
         truth::{EMPTY, Event, Truth},
     },
     support::{
-        self,
         follower::{Change, Follower},
         server::Server,
     },
