@@ -21,6 +21,7 @@ use solder::{
 
 use super::board::Board;
 use crate::support::server::Server;
+use crate::support::wait::until;
 
 /// It can be reached by https, and has simulated lines.
 pub(crate) fn kitchen() -> Board {
@@ -46,11 +47,7 @@ fn left_s(board: &Board) -> i64 {
 fn the_time_of_an_access_goes_on_over_restarts() {
     let mut board = kitchen();
     new_access(&board, &["--ttl", "600s"]);
-    let begun = Instant::now();
-    while left_s(&board) > 597 {
-        assert!(begun.elapsed() < Duration::from_secs(60), "time stands still");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until("the time left decreases", || left_s(&board) <= 597);
     board.0.kill();
     board.0.start();
     // The clock counts whole seconds.

@@ -3,12 +3,10 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    thread,
-    time::{Duration, Instant},
 };
 
 use super::board::Board;
-use crate::support::{disk::SmallDisk, server::Server};
+use crate::support::{disk::SmallDisk, server::Server, wait::until};
 
 const MIB: u64 = 1 << 20;
 
@@ -159,11 +157,7 @@ fn a_full_disk_that_copies_on_write_stops_nothing() {
     assert_eq!(board.ok(&["del", "k", "--prefix"]), "18\n");
     disk.free();
     let is_writable = || board.run(&["put", "after", "1"]).0 == 0;
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !is_writable() {
-        assert!(Instant::now() < deadline, "there is room again\n{}", board.0.log_tail());
-        thread::sleep(Duration::from_millis(100));
-    }
+    until("writes resume", is_writable);
 }
 
 /// A card from another board, in a card reader, mounted read-only.

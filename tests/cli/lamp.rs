@@ -5,12 +5,11 @@ use std::{
     io::{BufRead as _, BufReader},
     path::Path,
     process::{Child, Command},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use super::board::Board;
-use crate::support::server::Server;
+use crate::support::{server::Server, wait::until};
 
 /// Much longer than any step here takes.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -148,10 +147,6 @@ fn the_example_for_a_lamp_works() {
     let _watch = Watch(command.stdout(std::process::Stdio::null()).spawn().expect("a shell"));
     for (value, light) in [(None, "1\n"), (Some("off"), "0\n"), (Some("on"), "1\n")] {
         value.map(|value| board.ok(&["put", "lamp", value]));
-        let begun = Instant::now();
-        while fs::read_to_string(&led).unwrap_or_default() != light {
-            assert!(begun.elapsed() < PATIENCE, "the lamp is not at {light}");
-            thread::sleep(Duration::from_millis(10));
-        }
+        until(&format!("the lamp is at {light}"), || fs::read_to_string(&led).unwrap_or_default() == light);
     }
 }

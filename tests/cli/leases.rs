@@ -11,6 +11,9 @@ use serde_json::json;
 
 use super::board::Board;
 use crate::support::server::Server;
+use crate::support::wait::TIMEOUT;
+use crate::support::wait::until;
+use crate::support::wait::until_ok;
 
 /// Every file with its size and modification time.
 fn state(dir: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
@@ -30,17 +33,12 @@ fn state(dir: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
 
 /// Waits until nothing is written any more.
 fn settled(server: &Server) -> Vec<(PathBuf, u64, SystemTime)> {
-    let begun = Instant::now();
     let mut before = state(&server.data_dir());
-    loop {
+    until_ok(TIMEOUT, || {
         thread::sleep(Duration::from_millis(300));
-        let now = state(&server.data_dir());
-        if now == before {
-            return now;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(20), "it writes and writes");
-        before = now;
-    }
+        let last = std::mem::replace(&mut before, state(&server.data_dir()));
+        if last == before { Ok(last) } else { Err("the server still writes") }
+    })
 }
 
 fn left_s(board: &Board, id: &str) -> i64 {
@@ -89,9 +87,6 @@ fn after_a_kill_a_lease_has_its_full_time_again() {
     let since = begun.elapsed().as_secs() as i64 + 1;
     assert!((400 - since..=400).contains(&long) && (3 - since..=3).contains(&brief), "{long} and {brief}");
     assert_eq!(board.ok(&["get", "brief"]), "brief\nv\n");
-    while !board.ok(&["get", "brief"]).is_empty() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "it does not run out");
-        thread::sleep(Duration::from_millis(50));
-    }
+    until("the lease expires", || board.ok(&["get", "brief"]).is_empty());
     assert!(begun.elapsed() > Duration::from_millis(2900), "early: after {:?}", begun.elapsed());
 }

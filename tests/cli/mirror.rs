@@ -13,6 +13,7 @@ use super::{
     board::Board,
     running::{Running, assert_has},
 };
+use crate::support::skip;
 use crate::support::{
     client::{Client, b64},
     net::Net,
@@ -159,6 +160,9 @@ fn an_access_to_the_prefix_is_enough_in_both_directions() {
 #[test]
 fn a_store_moves_in_with_its_leases_while_it_is_written_to() {
     let source = env::var_os("ETCD").map_or_else(Board::new, |etcd| Board(Server::of(etcd.into(), &[])));
+    if env::var_os("ETCD").is_none() {
+        skip::missing("ETCD=/path/to/etcd. Another Solder stands in as the source");
+    }
     let parts = env::var("ROUNDS").map_or(10, |rounds| rounds.parse().expect("a number"));
     let (target, mut client) = (Board::new(), source.0.client());
     for part in 1..=parts {

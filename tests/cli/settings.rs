@@ -1,14 +1,12 @@
 //! Settings with visible effects on a running server.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use super::board::Board;
 use crate::support::{
     http::{Connection, Request},
     server::Server,
+    wait::until,
 };
 
 fn metric(board: &Board, name: &str) -> f64 {
@@ -26,11 +24,10 @@ fn history_is_compacted_automatically() {
     let begun = Instant::now();
     board.ok(&["put", "k", "2"]);
     let (mut status, mut errors) = (0, String::new());
-    while status == 0 {
-        assert!(begun.elapsed() < Duration::from_secs(20), "revision 2 is still there");
-        thread::sleep(Duration::from_millis(50));
+    until("revision 2 is compacted", || {
         (status, _, errors) = board.run(&["get", "k", "--rev", "2"]);
-    }
+        status != 0
+    });
     assert_eq!(errors, "Error: etcdserver: mvcc: required revision has been compacted\n");
     assert!(begun.elapsed() > Duration::from_millis(900), "too early: after {:?}", begun.elapsed());
     assert_eq!(board.ok(&["get", "k", "--rev", "3"]), "k\n2\n");

@@ -15,24 +15,20 @@ use super::{
     refused::how_it_ended,
     site::Site,
 };
+use crate::support::wait::until;
 use crate::support::{cluster::name, wait::TIMEOUT};
 
 /// Waits for each of these boards, and gives those that serve, and the last log lines of those that have ended.
 fn what_became(site: &mut Site, who: &[usize]) -> (Vec<usize>, Vec<String>) {
     let (mut serve, mut words) = (Vec::new(), Vec::new());
-    let deadline = Instant::now() + TIMEOUT;
     for place in who {
-        loop {
-            if site.boards[*place].ended().is_some() {
-                words.push(site.boards[*place].log_text().lines().last().unwrap_or_default().to_owned());
-                break;
-            }
-            if site.serves(*place) {
-                serve.push(*place);
-                break;
-            }
-            assert!(Instant::now() < deadline, "{}\n{}", name(*place), site.log_tails());
-            thread::sleep(Duration::from_millis(20));
+        until(&format!("{} serves or exits", name(*place)), || {
+            site.boards[*place].ended().is_some() || site.serves(*place)
+        });
+        if site.boards[*place].runs() {
+            serve.push(*place);
+        } else {
+            words.push(site.boards[*place].log_text().lines().last().unwrap_or_default().to_owned());
         }
     }
     (serve, words)

@@ -6,7 +6,7 @@ use std::{
     path::PathBuf,
     process::{Child, Command, Stdio},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use serde_json::json;
@@ -16,7 +16,10 @@ use super::{
     judge::{Book, is_one_cluster},
     site::Site,
 };
-use crate::support::{skip, wait::TIMEOUT};
+use crate::support::{
+    skip,
+    wait::{TIMEOUT, until_ok},
+};
 
 struct Etcds(Vec<Child>);
 
@@ -66,17 +69,9 @@ fn etcd_members_and_solder_boards_use_one_discovery_service() {
         thread::sleep(Duration::from_millis(200));
     }
     is_one_cluster(&site, &[0, 1, 2], 3, &Book::new());
-    let deadline = Instant::now() + TIMEOUT;
     for place in 3..6 {
         let put = |site: &Site| site.ask(place, "/v3/kv/put", &json!({"key": "YQ==", "value": "YQ=="}));
-        while let Err(trouble) = put(&site) {
-            assert!(
-                Instant::now() < deadline,
-                "etcd does not serve: {trouble:?}, see {}",
-                home.path().display()
-            );
-            thread::sleep(Duration::from_millis(50));
-        }
+        until_ok(TIMEOUT, || put(&site));
         assert_eq!(site.members(place).len(), 3);
     }
 }

@@ -1,11 +1,6 @@
 //! Tests the way for a single user: `solder serve` on the first board, `solder invite` there, and the URL on all others.
 
-use std::{
-    fs,
-    os::unix::fs::PermissionsExt as _,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use super::{
     judge::{Book, is_one_cluster, voters_of},
@@ -15,7 +10,7 @@ use super::{
 };
 use crate::support::{
     cluster::{name, unsigned},
-    wait::TIMEOUT,
+    wait::{TIMEOUT, until, until_ok},
 };
 
 /// Starts the first board alone, and writes a key that must not get lost later.
@@ -40,11 +35,7 @@ fn commands_find_a_board_that_does_not_serve_loopback() {
     let Some(mut site) = Site::build(2) else { return };
     let address = site.net().address(0, 2379);
     site.serve(0, &["--name=kitchen", &format!("--listen-client-urls=http://{address}")]);
-    let deadline = Instant::now() + TIMEOUT;
-    while site.command(0, &["put", "a", "1"]).status != 0 {
-        assert!(Instant::now() < deadline, "no command finds it\n{}", site.log_tails());
-        thread::sleep(Duration::from_millis(100));
-    }
+    until("a command finds the board", || site.command(0, &["put", "a", "1"]).status == 0);
     let url = site.invite(0, &[]);
     site.serve(1, &["--name=shed", "--discovery", &url]);
     site.wait_until_serving(1);
@@ -99,16 +90,12 @@ fn boards_come(boards: usize, together: bool) {
 
 /// Only voters have the CA's key, and no file with a key is readable for other users.
 fn assert_keys_are_where_they_belong(site: &Site) {
-    let deadline = Instant::now() + TIMEOUT;
     for place in site.all() {
         let id = site.status_in_time(place).id;
         let members = site.members(place);
         let votes = members.iter().any(|member| unsigned(&member["ID"]) == id && is_voter(member));
         let folder = site.boards[place].data_dir().join("tls");
-        while votes && !folder.join("ca.key").exists() {
-            assert!(Instant::now() < deadline, "{} votes, but has no CA key to admit boards", name(place));
-            thread::sleep(Duration::from_millis(20));
-        }
+        until("every voter has the CA key", || !votes || folder.join("ca.key").exists());
         for entry in fs::read_dir(&folder).expect("it has keys") {
             let entry = entry.expect("it can be read");
             let mode = entry.metadata().expect("it is there").permissions().mode();
@@ -125,15 +112,10 @@ fn assert_keys_are_where_they_belong(site: &Site) {
 /// Waits until the list of members contains this reason for a member's role. Autopilot gives reasons only after it has watched
 /// for a while.
 pub(crate) fn listed_with(site: &Site, place: usize, why: &str) -> String {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    until_ok(TIMEOUT, || {
         let said = site.command(place, &["member", "list"]);
-        if said.output.contains(why) {
-            return said.output;
-        }
-        assert!(Instant::now() < deadline, "{said:?} lacks {why:?}");
-        thread::sleep(Duration::from_millis(200));
-    }
+        if said.output.contains(why) { Ok(said.output) } else { Err(format!("{said:?} lacks {why:?}")) }
+    })
 }
 
 #[test]

@@ -1,10 +1,6 @@
 //! Checks that the boards are one cluster, and that it is in order.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    thread,
-    time::Instant,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -12,7 +8,7 @@ use super::site::Site;
 use crate::support::{
     client::Trouble,
     cluster::{name, unsigned},
-    wait::TIMEOUT,
+    wait::{TIMEOUT, until_ok},
 };
 
 /// The keys and values that clients were told are stored.
@@ -27,11 +23,7 @@ pub(crate) fn voters_of(boards: usize, most: usize) -> usize {
 /// Waits until these boards, and no others, are the members of one cluster with this number of voters. Then each board must
 /// accept a write, hold everything that the book holds, and have the same hash as the others.
 pub(crate) fn is_one_cluster(site: &Site, who: &[usize], voters: usize, book: &Book) {
-    let deadline = Instant::now() + TIMEOUT;
-    while let Err(why) = looks_right(site, who, voters) {
-        assert!(Instant::now() < deadline, "{why}\n{}", site.log_tails());
-        thread::sleep(std::time::Duration::from_millis(100));
-    }
+    until_ok(TIMEOUT, || looks_right(site, who, voters));
     let (first, all_write) = (who[0], who.iter().map(|place| write(site, *place)));
     let last = all_write.max().expect("there are boards");
     let of_first = hash(site, first, last);
@@ -45,15 +37,10 @@ pub(crate) fn is_one_cluster(site: &Site, who: &[usize], voters: usize, book: &B
 
 /// Learners are ready, too: they answer every request.
 fn wait_until_ready(site: &Site, place: usize) {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let answer = site.get(place, "/readyz").map(|answer| (answer.status, answer.text().to_owned()));
-        if matches!(answer, Ok((200, _))) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{} is not ready: {answer:?}", name(place));
-        thread::sleep(std::time::Duration::from_millis(100));
-    }
+    until_ok(TIMEOUT, || match site.get(place, "/readyz") {
+        Ok(answer) if answer.status == 200 => Ok(()),
+        other => Err((name(place), other.map(|answer| answer.text().to_owned()))),
+    });
 }
 
 fn looks_right(site: &Site, who: &[usize], voters: usize) -> Result<(), String> {

@@ -9,6 +9,7 @@ use super::{
     judge::{Book, is_one_cluster},
     site::Site,
 };
+use crate::support::wait::until;
 use crate::support::{cluster::name, wait::TIMEOUT};
 
 const LAPTOP: usize = 3;
@@ -118,11 +119,7 @@ fn until_watched(site: &Site, boards: &[usize]) {
         let metrics = String::from_utf8_lossy(&metrics).into_owned();
         metrics.lines().any(|line| line == "etcd_debugging_mvcc_watcher_total 1")
     };
-    let deadline = Instant::now() + TIMEOUT;
-    while !boards.iter().any(|place| is_watched(*place)) {
-        assert!(Instant::now() < deadline, "the watch does not begin\n{}", site.log_tails());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until("the watch begins", || boards.iter().any(|place| is_watched(*place)));
 }
 
 /// Commands on a board show the credential of that board to the others.
@@ -130,11 +127,7 @@ fn until_watched(site: &Site, boards: &[usize]) {
 fn a_board_reaches_the_others() {
     let Some((mut site, _)) = house_with_access() else { return };
     let asked = |site: &Site| site.command(1, &["endpoint", "status", "--cluster"]);
-    let deadline = Instant::now() + TIMEOUT;
-    while asked(&site).output.lines().count() < 3 {
-        assert!(Instant::now() < deadline, "{:?}\n{}", asked(&site), site.log_tails());
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    until("the output has three lines", || asked(&site).output.lines().count() >= 3);
     assert!(
         asked(&site).output.lines().all(|line| line.starts_with("https://10.77.0.")),
         "{:?}",
@@ -195,7 +188,6 @@ fn a_stolen_voter_ends_the_ca() {
     let old = pin(&url);
     let login = site.typed(LAPTOP, &url, &["login"]);
     assert_eq!(login.status, 0, "{login:?}");
-    let deadline = Instant::now() + TIMEOUT;
     let served = |site: &Site, place: usize| {
         let own = site.ask(place, "/v3/cluster/access/own", &json!({})).ok()?;
         own["url"].as_str().filter(|url| !url.is_empty()).map(pin)
@@ -204,10 +196,9 @@ fn a_stolen_voter_ends_the_ca() {
     assert!(removal.status == 0 && removal.errors.contains("need a new access: laptop"), "{removal:?}");
     // All have taken it over, and can sign with it: any of them may be lost.
     let keys = |place: usize| site.boards[place].data_dir().join("tls/https-ca.key").exists();
-    while [0, 1].iter().any(|place| served(&site, *place).is_none_or(|pin| pin == old) || !keys(*place)) {
-        assert!(Instant::now() < deadline, "there is no new CA\n{}", site.log_tails());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until("there is a new CA", || {
+        [0, 1].iter().all(|place| served(&site, *place).is_some_and(|pin| pin != old) && keys(*place))
+    });
     // This login knows the boards by their keys.
     assert_eq!(site.command(LAPTOP, &["put", "a", "1"]).status, 0);
     let made = site.command(1, &["access", "new", "phone"]);
@@ -218,22 +209,14 @@ fn a_stolen_voter_ends_the_ca() {
             place + 1,
             made.output.trim().split("/access/").nth(1).expect("an access")
         );
-        while site.typed(LAPTOP, &url, &["login"]).status != 0 {
-            assert!(
-                Instant::now() < deadline,
-                "board {place} has no certificate of the new CA\n{}",
-                site.log_tails()
-            );
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        until(&format!("board {place} has a certificate of the new CA"), || {
+            site.typed(LAPTOP, &url, &["login"]).status == 0
+        });
     }
     // A new board takes it over as well.
     site.boards[2].kill();
     site.wipe(2);
     let invitation = site.invite(0, &[]);
     site.join(2, &invitation);
-    while served(&site, 2).is_none_or(|pin| pin == old) {
-        assert!(Instant::now() < deadline, "the new board has the old CA\n{}", site.log_tails());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until("the new board has the new CA", || served(&site, 2).is_some_and(|pin| pin != old));
 }

@@ -18,7 +18,7 @@ use super::{
 use crate::support::{
     cluster::{name, unsigned},
     skip::print_uncaptured,
-    wait::TIMEOUT,
+    wait::until,
 };
 
 pub(crate) const REPLACE_AFTER: &str = "--replace-after=5s";
@@ -48,11 +48,7 @@ fn votes(site: &Site, at: usize, id: u64) -> bool {
 }
 
 fn wait(site: &Site, what: &str, is_so: impl Fn(&Site) -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_so(site) {
-        assert!(Instant::now() < deadline, "never: {what}\n{}", site.log_tails());
-        thread::sleep(Duration::from_millis(50));
-    }
+    until(what, || is_so(site));
 }
 
 /// Kills a voter. Another board must take its place, and the lost one must come back as a learner, which its log says.

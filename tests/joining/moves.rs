@@ -14,6 +14,8 @@ use super::{
     seeds,
     site::Site,
 };
+use crate::support::wait::until;
+use crate::support::wait::until_ok;
 use crate::support::{
     cluster::{name, unsigned},
     skip::print_uncaptured,
@@ -51,14 +53,10 @@ pub(crate) fn move_to(site: &mut Site, place: usize, address: Ipv4Addr) {
 pub(crate) fn settle(site: &Site, book: &Book, what: &str) {
     let began = Instant::now();
     let mut places = site.all().into_iter().cycle();
-    loop {
+    until_ok(TIMEOUT, || {
         let place = places.next().expect("there are boards");
-        if site.client(place, Duration::from_millis(500), |client| client.put(b"moved", b"")).is_ok() {
-            break;
-        }
-        assert!(began.elapsed() < TIMEOUT, "not writable\n{}", site.log_tails());
-        thread::sleep(Duration::from_millis(50));
-    }
+        site.client(place, Duration::from_millis(500), |client| client.put(b"moved", b""))
+    });
     let written = began.elapsed();
     is_one_cluster(site, &site.all(), 3, book);
     print_uncaptured(&format!("{what}: written after {written:?}, all is known after {:?}", began.elapsed()));
@@ -183,14 +181,10 @@ fn a_peer_url_set_by_an_operator_stays_until_the_member_moves() {
         let own = members.iter().find(|member| unsigned(&member["ID"]) == id);
         own.map_or_else(Vec::new, |own| vec![own["peerURLs"][0].as_str().unwrap_or_default().to_owned()])
     };
-    let until = |site: &Site, what: &str| {
-        let deadline = Instant::now() + TIMEOUT;
-        while known(site) != [what] {
-            assert!(Instant::now() < deadline, "{:?} is not {what}\n{}", known(site), site.log_tails());
-            thread::sleep(Duration::from_millis(50));
-        }
+    let wait_for_url = |site: &Site, what: &str| {
+        until(&format!("the peer URL is {what}"), || known(site) == [what]);
     };
-    until(&site, &url);
+    wait_for_url(&site, &url);
     // A board checks its own addresses every three seconds.
     let stays = Instant::now() + Duration::from_secs(8);
     while Instant::now() < stays {

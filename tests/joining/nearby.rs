@@ -5,7 +5,6 @@ use std::{
     net::{IpAddr, Ipv4Addr, UdpSocket},
     path::Path,
     process::{Child, Command, Stdio},
-    thread,
     time::{Duration, Instant},
 };
 
@@ -21,7 +20,11 @@ use super::{
     moves::settle,
     site::Site,
 };
-use crate::support::{cluster::name, skip, wait::TIMEOUT};
+use crate::support::{
+    cluster::name,
+    skip,
+    wait::{TIMEOUT, until},
+};
 
 #[test]
 fn boards_find_each_other_by_multicast() {
@@ -256,11 +259,7 @@ impl Avahi {
         site.boards[place].set_environment("DBUS_SYSTEM_BUS_ADDRESS", &address);
         let config = format!("--config-file={}", config.display());
         let bus = on_board(site, place, &address, &["dbus-daemon", "--nofork", "--nopidfile", &config]);
-        let deadline = Instant::now() + TIMEOUT;
-        while !socket.exists() {
-            assert!(Instant::now() < deadline, "no bus at {address}");
-            thread::sleep(Duration::from_millis(10));
-        }
+        until("the bus listens", || socket.exists());
         Some(Avahi { bus, daemon: avahi_daemon(site, place, &address) })
     }
 

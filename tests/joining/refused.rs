@@ -10,6 +10,7 @@ use super::{
     judge::{Book, is_one_cluster},
     site::Site,
 };
+use crate::support::wait::until;
 use crate::support::{cluster::name, wait::TIMEOUT};
 
 /// Waits until the board has ended, and gives its last log line.
@@ -110,11 +111,9 @@ fn invitations_that_have_ended() {
     site.join(1, &once);
 
     let short = site.invite(0, &["--ttl=1s"]);
-    let deadline = Instant::now() + TIMEOUT;
-    while site.command(0, &["invite", "--list"]).output.contains(id_in(&short)) {
-        assert!(Instant::now() < deadline, "it does not end\n{}", site.log_tails());
-        thread::sleep(Duration::from_millis(200));
-    }
+    until("the invitation expires", || {
+        !site.command(0, &["invite", "--list"]).output.contains(id_in(&short))
+    });
     is_refused(&mut site, 2, &["--discovery", &short], &["has no valid token", "solder invite"]);
 
     // An invitation that never expires, for an image. The command warns of the risk.
@@ -224,13 +223,11 @@ fn an_invitation_for_two_boards_admits_two_of_five() {
     first_board(&mut site, &[], &mut book);
     let url = site.invite(0, &["--uses=2"]);
     (1..6).for_each(|place| site.serve(place, &["--discovery", &url]));
-    let deadline = Instant::now() + TIMEOUT;
     let mut in_it = site.all();
-    while in_it.len() > 3 {
-        assert!(Instant::now() < deadline, "all go on\n{}", site.log_tails());
+    until("at most three boards run", || {
         in_it.retain(|place| site.boards[*place].ended().is_none());
-        thread::sleep(Duration::from_millis(20));
-    }
+        in_it.len() <= 3
+    });
     for place in site.all().into_iter().filter(|place| !in_it.contains(place)) {
         let said = site.boards[place].log_text();
         assert!(said.contains("as many boards as it is for"), "{said}");

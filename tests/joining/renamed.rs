@@ -1,12 +1,9 @@
 //! Tests boards and devices that get other names: their commands and wires go with them.
 
-use std::{
-    fs, thread,
-    time::{Duration, Instant},
-};
+use std::fs;
 
 use super::site::Site;
-use crate::support::wait::TIMEOUT;
+use crate::support::wait::until;
 
 fn ok(site: &Site, at: usize, arguments: &[&str]) -> String {
     let said = site.command(at, arguments);
@@ -15,13 +12,10 @@ fn ok(site: &Site, at: usize, arguments: &[&str]) -> String {
 }
 
 fn is(site: &Site, device: &str, value: &str) {
-    let deadline = Instant::now() + TIMEOUT;
     let key = format!("devices/{device}");
-    while site.command(0, &["get", "--print-value-only", &key]).output.trim() != value {
-        let keys = site.command(0, &["get", "--prefix", "devices/"]).output;
-        assert!(Instant::now() < deadline, "{device} is not {value}\n{keys}\n{}", site.log_tails());
-        thread::sleep(Duration::from_millis(100));
-    }
+    until(&format!("{device} is {value}"), || {
+        site.command(0, &["get", "--print-value-only", &key]).output.trim() == value
+    });
 }
 
 #[test]

@@ -1,11 +1,6 @@
 //! Tests that boards renew their keys: while clients write, killed at each step, and while others are away.
 
-use std::{
-    fs,
-    path::Path,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path, time::Duration};
 
 use super::{
     invited::first_board,
@@ -13,7 +8,7 @@ use super::{
     site::Site,
     writer::{FOR_ALL, meanwhile},
 };
-use crate::support::{cluster::name, skip::print_uncaptured, wait::TIMEOUT};
+use crate::support::{cluster::name, skip::print_uncaptured, wait::until};
 
 const DIE_AT: &str = "SOLDER_TEST_DIE_AT";
 
@@ -112,11 +107,7 @@ fn dies_at(site: &mut Site, place: usize, step: &str, is_renewed: bool) {
     let before = key(site, place);
     let said = site.command(place, &["member", "renew-key"]);
     assert_ne!(said.status, 0, "{step}: {said:?}");
-    let deadline = Instant::now() + TIMEOUT;
-    while site.boards[place].ended().is_none() {
-        assert!(Instant::now() < deadline, "{} goes on at {step}", name(place));
-        thread::sleep(Duration::from_millis(10));
-    }
+    until(&format!("{} exits at {step}", name(place)), || site.boards[place].ended().is_some());
     site.boards[place].set_environment(DIE_AT, "");
     site.boards[place].launch();
     site.wait_until_serving(place);

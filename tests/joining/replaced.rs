@@ -1,9 +1,6 @@
 //! Tests boards that take the place of another by `--replace`: of a dead one, of a living one, of none.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::{thread, time::Duration};
 
 use super::{
     invited::first_board,
@@ -12,7 +9,7 @@ use super::{
     refused::how_it_ended,
     site::Site,
 };
-use crate::support::{cluster::name, wait::TIMEOUT};
+use crate::support::{cluster::name, wait::until};
 
 const GPIO: &str = "--gpio=simulated";
 
@@ -32,11 +29,9 @@ fn ok(site: &Site, at: usize, arguments: &[&str]) -> String {
 
 /// Waits until the cluster has this state of a device.
 fn is(site: &Site, key: &str, value: &str) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !site.command(0, &["get", "--print-value-only", key]).output.starts_with(value) {
-        assert!(Instant::now() < deadline, "{key} is not {value}\n{}", site.log_tails());
-        thread::sleep(Duration::from_millis(100));
-    }
+    until(&format!("{key} is {value}"), || {
+        site.command(0, &["get", "--print-value-only", key]).output.starts_with(value)
+    });
 }
 
 #[test]

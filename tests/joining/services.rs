@@ -23,6 +23,8 @@ use super::{
     site::Site,
 };
 use crate::support::wait::TIMEOUT;
+use crate::support::wait::until;
+use crate::support::wait::until_ok;
 
 const PORT: u16 = 8080;
 
@@ -89,14 +91,10 @@ fn until_found(site: &Site, place: usize, boards: &[usize], when: &str) -> Durat
     let begun = Instant::now();
     let wanted: BTreeSet<Ipv4Addr> =
         boards.iter().map(|board| Ipv4Addr::new(10, 77, 0, *board as u8 + 1)).collect();
-    loop {
-        let found = resolved(site, place).unwrap_or_default();
-        if found == wanted {
-            return begun.elapsed();
-        }
-        assert!(begun.elapsed() < TIMEOUT, "{when}: {found:?}, not {wanted:?}\n{}", site.log_tails());
-        thread::sleep(Duration::from_millis(100));
-    }
+    until_ok(TIMEOUT, || match resolved(site, place).unwrap_or_default() {
+        found if found == wanted => Ok(begun.elapsed()),
+        found => Err(format!("{when}: {found:?}, not {wanted:?}")),
+    })
 }
 
 #[test]
@@ -142,9 +140,5 @@ fn services_are_found_while_they_are_healthy() {
         thread::sleep(Duration::from_millis(100));
     }
     site.net().plug(0);
-    let begun = Instant::now();
-    while resolved(&site, 2).is_some() {
-        assert!(begun.elapsed() < TIMEOUT, "it is still there\n{}", site.log_tails());
-        thread::sleep(Duration::from_millis(100));
-    }
+    until("the service is gone", || resolved(&site, 2).is_none());
 }

@@ -7,7 +7,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use serde_json::{Value, json};
@@ -60,17 +60,14 @@ impl Follower {
     /// Waits until the watch has reported `revision` or a later one. Gives all changes since the last call, in the order in which
     /// they came.
     pub fn reach(&mut self, revision: i64) -> Vec<Change> {
-        let deadline = Instant::now() + Duration::from_secs(180);
-        loop {
+        super::wait::until_ok(Duration::from_secs(180), || {
             let mut told = self.told.lock().expect("no thread panics with the lock");
             assert!(told.wrong.is_none(), "{}", told.wrong.as_deref().unwrap_or_default());
-            if told.last >= revision {
-                return std::mem::take(&mut told.changes);
+            if told.last < revision {
+                return Err(format!("the watch is at {}, not at {revision}", told.last));
             }
-            assert!(Instant::now() < deadline, "the watch was told up to {}, never of {revision}", told.last);
-            drop(told);
-            thread::sleep(Duration::from_millis(5));
-        }
+            Ok(std::mem::take(&mut told.changes))
+        })
     }
 
     /// The newest revision that the watch has reported.

@@ -180,7 +180,7 @@ impl Play {
     fn check(&mut self, step: &Value, answer: &Answer) -> Vec<String> {
         let (kind, body) = match content(step, answer) {
             Ok(content) => content,
-            Err(error) => return vec![format!("{error}: {}", short(&answer.text()))],
+            Err(error) => return vec![format!("{error}: {}", short(answer.text()))],
         };
         for (name, path) in step["capture"].as_object().into_iter().flatten() {
             self.values.capture(name, at(&body, path.as_str().expect("a path")).clone());
@@ -188,7 +188,7 @@ impl Play {
         let expect = &step["expect"];
         let mut differences = Vec::new();
         if expect["status"] != answer.status {
-            let body = short(&answer.text());
+            let body = short(answer.text());
             return vec![format!("status: expected {}, got {}: {body}", expect["status"], answer.status)];
         }
         for (name, value) in expect["headers"].as_object().into_iter().flatten() {
@@ -200,7 +200,7 @@ impl Play {
         for want in ["body", "messages", "text"] {
             let Some(value) = expect.get(want) else { continue };
             if want != kind {
-                differences.push(format!("expected {want} {value}, got {kind} {}", short(&answer.text())));
+                differences.push(format!("expected {want} {value}, got {kind} {}", short(answer.text())));
                 continue;
             }
             let mut compare = Compare::new(step);

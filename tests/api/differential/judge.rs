@@ -18,7 +18,7 @@ pub(crate) struct Said {
 impl Said {
     pub(crate) fn of(answer: &Answer) -> Said {
         let text = answer.text();
-        let mut body: Value = serde_json::from_str(&text)
+        let mut body: Value = serde_json::from_str(text)
             // The messages of a stream, or none.
             .or_else(|_| {
                 text.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>().map(Value::Array)

@@ -17,6 +17,7 @@ use solder::{
 };
 
 use super::server::Server;
+use crate::support::wait::until;
 
 /// The accesses by their letters in the table: full, read-only, limited to a prefix, and both.
 const ACCESSES: [(char, &str); 4] = [
@@ -564,8 +565,5 @@ fn an_access_ends_with_its_time() {
     let may = || ask(&server, Some(&token), "GET", "/kv/hall/lamp", "").0;
     let first = may();
     assert!(first == 200 || begun.elapsed() >= Duration::from_secs(2), "{first}");
-    while may() != 401 {
-        assert!(begun.elapsed() < Duration::from_secs(20), "it does not end");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until("the token expires", || may() == 401);
 }

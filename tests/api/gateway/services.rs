@@ -1,15 +1,14 @@
 //! `/services` and `/self`.
 
-use std::{
-    net::TcpListener,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{net::TcpListener, thread};
 
 use serde_json::Value;
 
 use super::server::{PATIENCE, Server};
-use crate::support::http::Answer;
+use crate::support::{
+    http::Answer,
+    wait::{until, until_ok},
+};
 
 fn get(server: &Server, path: &str) -> Answer {
     server.send("GET", path, &[], b"")
@@ -17,17 +16,12 @@ fn get(server: &Server, path: &str) -> Answer {
 
 /// The only instance of a service, once it is as wanted.
 fn instance(server: &Server, service: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    let begun = Instant::now();
-    loop {
+    until_ok(PATIENCE, || {
         let answer = get(server, &format!("/services/{service}"));
         let all: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         let found = all.as_object().and_then(|all| all.values().next()).cloned();
-        if let Some(found) = found.filter(&is_wanted) {
-            return found;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{}", answer.text());
-        thread::sleep(Duration::from_millis(20));
-    }
+        found.filter(&is_wanted).ok_or_else(|| answer.text().to_owned())
+    })
 }
 
 #[test]
@@ -51,11 +45,7 @@ fn a_service_is_checked_and_published() {
     assert!(found["error"].as_str().is_some_and(|error| error.contains("refused")), "{found}");
 
     assert_eq!(server.send("DELETE", "/services/web", &[], b"").status, 200);
-    let begun = Instant::now();
-    while get(&server, "/services/web").status != 404 {
-        assert!(begun.elapsed() < PATIENCE, "it is still there");
-        thread::sleep(Duration::from_millis(20));
-    }
+    until("the service is gone", || get(&server, "/services/web").status == 404);
     assert_eq!(get(&server, "/services").text(), "{}\n");
 }
 

@@ -21,7 +21,7 @@ use serde_json::json;
 use super::{
     QUICK, asked,
     boards::start_cluster,
-    faults::{Fault, a_while},
+    inject::{Fault, a_while},
     knobs::Knobs,
     story::Ending,
 };

@@ -14,7 +14,7 @@
 
 mod boards;
 mod bulk;
-mod faults;
+mod inject;
 mod knobs;
 mod leases;
 mod locks;

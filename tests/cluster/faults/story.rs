@@ -15,7 +15,7 @@ use solder::types::{KeyRev, Revision};
 use super::{
     boards::{assert_small, start_cluster, until_written},
     bulk::Bulk,
-    faults::{self, Fault},
+    inject::{self, Fault},
     knobs::Knobs,
     leases::{self, Keeper},
 };
@@ -169,7 +169,7 @@ pub(crate) fn by_chance(members: usize, seed: u64, rounds: u64, args: &[&str]) {
                 if place == 0 || fault.needs_nobody() {
                     let had = cluster.inflict(*fault, &mut rng);
                     skipped.extend((!had).then(|| format!("{fault:?}")));
-                    faults::a_while(&mut rng);
+                    inject::a_while(&mut rng);
                 }
             }
             cluster.heal();
@@ -187,7 +187,7 @@ pub(crate) fn by_chance(members: usize, seed: u64, rounds: u64, args: &[&str]) {
 /// Draws a fault. Each occurs once before any is repeated.
 fn draw(bag: &mut Vec<Fault>, rng: &mut fastrand::Rng) -> Fault {
     if bag.is_empty() {
-        bag.extend(faults::ALL);
+        bag.extend(inject::ALL);
         rng.shuffle(bag);
     }
     bag.pop().expect("it was filled")

@@ -7,8 +7,7 @@ use std::{
     net::{SocketAddr, TcpStream},
     path::Path,
     process::{Child, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -18,9 +17,9 @@ use tempfile::TempDir;
 use super::{
     home_assistant,
     model::Model,
-    views::{Scope, Table, View, view},
+    view::{Scope, Table, View, view},
 };
-use crate::support::server::free_address;
+use crate::support::{server::free_address, wait::until_ok};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -76,11 +75,7 @@ impl Broker {
     }
 
     fn wait(&self) {
-        let deadline = Instant::now() + PATIENCE;
-        while let Err(error) = self.connect() {
-            assert!(Instant::now() < deadline, "the broker at {} does not answer: {error}", self.address);
-            thread::sleep(Duration::from_millis(20));
-        }
+        until_ok(PATIENCE, || self.connect());
     }
 
     fn connect(&self) -> io::Result<TcpStream> {

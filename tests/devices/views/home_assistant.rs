@@ -11,7 +11,7 @@ use std::{
 
 use super::{
     model::{Model, Process},
-    views::{self, Scope, Table, View},
+    view::{self as views, Scope, Table, View},
 };
 
 /// The script's broker.

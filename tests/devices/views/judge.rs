@@ -5,7 +5,7 @@ use std::{
     fmt::Write as _,
 };
 
-use super::views::{Scope, View};
+use super::view::{Scope, View};
 
 /// What the views agree on, or an account of what each says of the devices on which they do not.
 pub(crate) fn judge(

@@ -17,7 +17,7 @@ use std::{
     thread,
 };
 
-use super::views::run::Run;
+use self::run::Run;
 use crate::support::{seeds, server::skip_on_etcd, skip};
 
 mod boards;
@@ -26,7 +26,7 @@ mod home_assistant;
 mod judge;
 mod model;
 mod run;
-mod views;
+mod view;
 
 /// So few that they take a minute.
 const STEPS: usize = 14;

@@ -18,7 +18,7 @@ use super::{
     home_assistant,
     judge::judge,
     model::{BOARDS, BUTTONS, Kind, Model, OUTPUTS, Process, WIRED, full, other},
-    views::{Page, View, expected},
+    view::{Page, View, expected},
 };
 
 /// By then the wires of a device with a new name have moved.

@@ -13,6 +13,7 @@ use std::{
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::support::wait::until_ok;
 use crate::support::{
     client::Client,
     http::{Connection, Request},
@@ -94,14 +95,7 @@ impl Etcd {
     }
 
     pub(crate) fn wait_for_end(&mut self) -> ExitStatus {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            if let Some(status) = self.ended() {
-                return status;
-            }
-            assert!(Instant::now() < deadline, "it does not end\n{}", self.log());
-            thread::sleep(Duration::from_millis(50));
-        }
+        until_ok(PATIENCE, || self.ended().ok_or_else(|| self.log()))
     }
 }
 

@@ -47,7 +47,7 @@ fn register(address: SocketAddr, token: &str, id: &str) -> Answer {
 /// The registered members in order, and the index.
 fn members(address: SocketAddr, token: &str) -> (Vec<String>, String) {
     let answer = get(address, token);
-    let body: Value = serde_json::from_str(&answer.text()).expect("JSON");
+    let body: Value = serde_json::from_str(answer.text()).expect("JSON");
     assert_eq!(answer.status, 200, "{body}");
     let nodes = body["node"]["nodes"].as_array().cloned().unwrap_or_default();
     let key =

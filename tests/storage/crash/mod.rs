@@ -18,6 +18,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::crash::book::{Book, Outcome, PREFIX, Put, Writer};
+use crate::support::wait::until_ok;
 use crate::support::{
     client::{Client, Trouble},
     disk::SmallDisk,
@@ -125,11 +126,10 @@ fn flushing_often() -> &'static [&'static str] {
 
 /// Waits until the writers have done something, however slow this machine is, and then for some time.
 fn work_on(server: &Server, from: i64, rng: &mut fastrand::Rng) {
-    let deadline = Instant::now() + PATIENCE;
-    while server.client().get(b"x").map_or(from, |rows| rows.revision) < from + PUTS {
-        assert!(Instant::now() < deadline, "fewer than {PUTS} puts in {PATIENCE:?}");
-        thread::sleep(Duration::from_millis(10));
-    }
+    until_ok(PATIENCE, || match server.client().get(b"x").map_or(from, |rows| rows.revision) - from {
+        PUTS.. => Ok(()),
+        puts => Err(format!("only {puts} of {PUTS} puts")),
+    });
     thread::sleep(some_time(rng));
 }
 
@@ -220,17 +220,13 @@ fn disarm(client: &mut Client) {
 fn resume(scene: &mut Scene) -> Outcome {
     let mut client = scene.server.client();
     let mut outcome = Outcome::default();
-    let deadline = Instant::now() + RESUME_MAX;
-    while !matches!(scene.writers[0].put(&mut client, &mut outcome), Put::Acknowledged) {
-        assert!(
-            Instant::now() < deadline,
-            "still no room: {:?}\n{}",
-            outcome.refusals,
-            scene.server.log_tail()
-        );
+    until_ok(RESUME_MAX, || {
+        if matches!(scene.writers[0].put(&mut client, &mut outcome), Put::Acknowledged) {
+            return Ok(());
+        }
         disarm(&mut client);
-        thread::sleep(Duration::from_millis(50));
-    }
+        Err(format!("still no space: {:?}", outcome.refusals))
+    });
     outcome
 }
 

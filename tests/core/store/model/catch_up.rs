@@ -4,7 +4,7 @@
 
 use solder::{store::*, types::*};
 
-use crate::store::model::machine::{Machine, Subject, hash};
+use super::machine::{Machine, Subject, hash};
 
 /// One of the three boards.
 type Who = usize;

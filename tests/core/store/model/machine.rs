@@ -11,7 +11,7 @@ use solder::{
     types::*,
 };
 
-use crate::store::model::{chance::Chance, model::Model};
+use super::{chance::Chance, reference::Model};
 
 const OPERATIONS: u64 = 800;
 

@@ -9,7 +9,7 @@ use crate::support::seeds;
 mod catch_up;
 mod chance;
 mod machine;
-mod model;
+mod reference;
 
 use std::{ops::Range, panic};
 

@@ -163,7 +163,7 @@ impl Cluster {
     }
 
     fn silence(&self, member: usize, cut: impl Fn(&crate::support::net::Net, usize, usize)) {
-        self.all_but(member).into_iter().for_each(|other| cut(&self.net(), member, other));
+        self.all_but(member).into_iter().for_each(|other| cut(self.net(), member, other));
     }
 
     fn split(&self, rng: &mut fastrand::Rng) {
@@ -175,7 +175,7 @@ impl Cluster {
 
     fn pairs(&self, mut each: impl FnMut(&crate::support::net::Net, usize, usize)) {
         for from in self.all() {
-            self.all_but(from).into_iter().for_each(|to| each(&self.net(), from, to));
+            self.all_but(from).into_iter().for_each(|to| each(self.net(), from, to));
         }
     }
 
