@@ -110,6 +110,13 @@ impl Member {
                 if !self.engine.look(|core| core.is_leader() && core.leases.lessor.leads().is_some()) {
                     self.leads().await?;
                 }
+                // A follower can apply a grant, and tell its client, before the leader has applied it.
+                let commit = self.engine.look(|core| core.replica.node().commit());
+                let is_known = |core: &mut Core| {
+                    core.replica.node().applied_index() >= commit
+                        || core.leases.lessor.time_left(id, core.leases.now()).is_some()
+                };
+                self.engine.in_time(self.engine.until(is_known)).await?;
                 let left = self.engine.look(|core| core.leases.lessor.time_left(id, core.leases.now()));
                 let left = left.map(|(left, granted_ttl_s)| (left.as_secs() as i64, granted_ttl_s));
                 Ok(Reply::TimeLeft(left))
