@@ -102,7 +102,8 @@ part_test() {
     local command etcd
     command=$(readme_command 2)
     etcd=$(tests/tools/get-etcd)
-    export ETCD=$etcd
+    # With fewer tests at once, the servers respond sooner. The background parts use the time that is left.
+    export ETCD=$etcd RUST_TEST_THREADS=12
     step bash -c "$command"
 }
 

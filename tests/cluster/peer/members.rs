@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use solder::{
     peer::{Options, PeerTable, Refusal},
-    types::{EntryId, NodeId, Start},
+    raft::{Envelope, Message},
+    replica::PeerMessage,
+    types::{EntryId, Index, NodeId, Start, Term},
 };
 
 use super::fixture::{Board, options, run};
@@ -121,4 +123,29 @@ fn changes_of_voters_and_older_storage_are_sent_at_once() {
             "no connection was made for it"
         );
     });
+}
+
+#[test]
+fn a_greeting_tells_whether_the_accepted_entry_is_from_the_leaders_term() {
+    for (matched, is_of_term) in [(4, false), (5, true)] {
+        run(|executor| async move {
+            let (leader, follower) = (Board::start(&executor, 1), Board::start(&executor, 2));
+            leader.knows(&[&follower]);
+            follower.keeps(&[&leader]);
+            leader.peers.set_term_start(EntryId::new(3, 5));
+            let message = Message::AppendAccepted { matched: Index(matched) };
+            let accepted = Envelope { from: follower.id, to: leader.id, term: Term(3), message };
+            until_async("the leader has the acknowledgement", || {
+                follower.peers.send(PeerMessage::Raft(accepted.clone()));
+                !leader.messages().is_empty()
+            })
+            .await;
+            drop(follower);
+            let restarted = Board::start(&executor, 2);
+            restarted.keeps(&[&leader]);
+            until_async("the leader greets", || restarted.last_memory(1).is_some()).await;
+            let memory = restarted.last_memory(1).expect("a greeting");
+            assert_eq!((memory.index, memory.is_entry_of_term), (Index(matched), is_of_term));
+        });
+    }
 }

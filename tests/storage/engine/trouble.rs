@@ -75,7 +75,9 @@ fn many_writers_share_a_sync() {
         revisions.sort();
         let expected: Vec<_> = (3..3 + WRITERS as i64).map(Revision).collect();
         assert_eq!(revisions, expected, "each has its own");
-        assert_eq!(disk.counts().syncs - before, 1, "all asked before the log was told");
+        // The executor polls the engine after every 200 tasks, which can split the writers once.
+        let syncs = disk.counts().syncs - before;
+        assert!(syncs <= 2, "{WRITERS} writers needed {syncs} syncs");
     });
 }
 
