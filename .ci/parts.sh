@@ -103,7 +103,7 @@ part_test() {
     command=$(readme_command 2)
     etcd=$(tests/tools/get-etcd)
     # With fewer tests at once, the servers respond sooner. The background parts use the time that is left.
-    export ETCD=$etcd RUST_TEST_THREADS=12
+    export ETCD=$etcd RUST_TEST_THREADS=8
     step bash -c "$command"
 }
 

@@ -11,7 +11,7 @@ use super::{
     seeds,
     site::Site,
 };
-use crate::support::{cluster::name, skip::print_uncaptured};
+use crate::support::{cluster::name, net::Net, skip::print_uncaptured};
 
 /// A put that succeeds is answered within this time. A board that waits for others does not answer in time.
 const HASTE: Duration = Duration::from_millis(150);
@@ -225,6 +225,9 @@ fn sometimes_smaller(boards: usize, rng: &mut fastrand::Rng) -> usize {
 
 /// Runs the tests for all these sizes at the same time, because they wait most of the time.
 fn by_chance(test: &str, sizes: &[usize]) {
+    if !Net::is_available() {
+        return;
+    }
     for seed in seeds(test, 3) {
         thread::scope(|scope| {
             for boards in sizes {
@@ -255,6 +258,9 @@ fn many_boards_form_a_cluster_under_faults() {
 
 #[test]
 fn invited_boards_join_under_faults() {
+    if !Net::is_available() {
+        return;
+    }
     for seed in seeds("invited_boards_join_under_faults", 1) {
         thread::scope(|scope| {
             for boards in [2, 3, 5] {

@@ -51,13 +51,16 @@ pub struct Net {
 }
 
 impl Net {
+    /// Returns whether the test can create networks, and skips it if not. Call it in the test's own thread, which has the test's name.
+    pub fn is_available() -> bool {
+        skip::require_root("for network namespaces") && skip::require_programs(&["ip", "nsenter", "unshare"])
+    }
+
     /// Creates the network, and moves this thread to the hub, together with all threads and processes that it starts later. If
     /// that is not possible on this machine, it says so and gives `None`.
     pub fn lay(members: usize) -> Option<Net> {
         static LAID: AtomicU32 = AtomicU32::new(0);
-        if !skip::require_root("for network namespaces")
-            || !skip::require_programs(&["ip", "nsenter", "unshare"])
-        {
+        if !Net::is_available() {
             return None;
         }
         remove_orphans();

@@ -128,12 +128,20 @@ fn a_full_log_refuses_and_goes_on() {
             put(&member, &format!("more{number}"), &value).await.unwrap();
         }
         database.set_fault(Some(Fault::Full));
-        let mut kept = 0;
+        // If the last flush is still behind, the WAL is full already. Let the flush finish, and fill the database again.
+        let mut attempts = 0;
+        while put(&member, "key0", &value).await.is_err() {
+            attempts += 1;
+            assert!(attempts < 20, "the WAL takes nothing while the database is full");
+            database.set_fault(None);
+            put_in_the_end(&member).await;
+            database.set_fault(Some(Fault::Full));
+        }
+        let mut kept = 1;
         while put(&member, &format!("key{kept}"), &value).await.is_ok() {
             kept += 1;
             assert!(kept < 200, "a log without end");
         }
-        assert!(kept > 0, "{kept}");
         assert_eq!(get(&member, "first").await.as_deref(), Some("1"), "reads go on");
         disk.set_faults(wal::Faults::default());
         database.set_fault(None);
