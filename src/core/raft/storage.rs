@@ -425,7 +425,7 @@ impl Node {
 
     /// Tells whether this member's storage went back in time, or would count as such after a restart.
     pub fn is_old(&self) -> bool {
-        matches!(self.storage, Storage::Old(_)) || self.writes.durable().vote == Some(OLD)
+        matches!(self.storage, Storage::Old(_)) || self.writes.possible_votes().any(|vote| vote == Some(OLD))
     }
 
     /// The members that have said that their storage went back in time, so they do not vote.

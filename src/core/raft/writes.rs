@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use crate::types::{HardState, Index};
+use crate::types::{HardState, Index, NodeId};
 
 use super::{Ticket, queue::pop_front_if};
 
@@ -50,6 +50,11 @@ impl Writes {
 
     pub(super) fn durable(&self) -> HardState {
         self.durable
+    }
+
+    /// The votes that a restart could find: the durable one, and those of the writes under way.
+    pub(super) fn possible_votes(&self) -> impl Iterator<Item = Option<NodeId>> {
+        self.under_way.iter().map(|write| write.hard_state.vote).chain([self.durable.vote])
     }
 
     pub(super) fn next_ticket(&self) -> Ticket {
