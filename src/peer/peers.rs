@@ -15,7 +15,7 @@ use smol::{LocalExecutor, Task};
 use crate::{
     replica::PeerMessage,
     tls::Clock,
-    types::{Bytes, ClusterId, EntryId, NodeId, Start},
+    types::{Bytes, ClusterId, EntryId, NodeId, Start, Term},
 };
 
 use super::{
@@ -141,6 +141,11 @@ impl Peers {
         if let Some(peer) = self.shared.peer(to) {
             peer.send(message);
         }
+    }
+
+    /// Sets `Memory::last_candidacy`, which peers learn when they connect.
+    pub fn set_last_candidacy(&self, term: Term) {
+        self.shared.last_candidacy.set(term);
     }
 
     /// Sets what peers are told of this board: the end of its log, the voters if there are just two, and `Memory::is_old`. Peers

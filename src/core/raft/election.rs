@@ -15,12 +15,18 @@
 //!   votes, and put another entry at an index where it had put one already.
 //! - A voter judges a candidate only by its own log, even if it believes that it is a learner or removed (its membership may be
 //!   older than the candidate's), and while it is catching up.
+//! - A learner does not campaign, with one exception. A candidate may count it as a voter because of a promotion that a later leader
+//!   has replaced. If the learner has the later leader's entries, it must reject that candidate, and the candidate's log may in turn
+//!   block all other voters. The learner then campaigns, commits one entry, and hands leadership to a voter.
 
 use std::collections::BTreeMap;
 
 use crate::types::{Bug, EntryId, HardState, NodeId, Term};
 
 use super::{Envelope, Message, Node, leader::Leader, node::State, quorum};
+
+/// A learner campaigns after it has rejected this many candidates without hearing from a leader. Ordinary elections end sooner.
+const REJECTIONS_BEFORE_CAMPAIGN: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct Candidacy {
@@ -71,14 +77,19 @@ impl Node {
         self.patience_ticks = self.patience_ticks.min(self.elapsed_ticks.saturating_add(wait_ticks));
     }
 
-    /// A learner must not stand for election, and a node that catches up could not lead. But a node must stand while its removal
+    /// A node that catches up could not lead, and a learner normally does not stand for election. But a node must stand while its removal
     /// or demotion is not known to be committed: it may have the only log that is long enough to be elected (thesis 4.2.2, figure
     /// 4.6). Its own vote does not count then.
     fn may_stand(&self) -> bool {
         !self.catching_up
             && self.is_sound()
             && self.is_long_enough(self.log.last())
-            && self.members.may_be_voter(self.options.id)
+            && (self.members.may_be_voter(self.options.id) || self.is_blocking_election())
+    }
+
+    fn is_blocking_election(&self) -> bool {
+        self.rejected_candidates >= REJECTIONS_BEFORE_CAMPAIGN
+            && self.members.latest().contains(self.options.id)
     }
 
     pub(super) fn on_timeout_now(&mut self) {
@@ -145,6 +156,7 @@ impl Node {
             // The answer carries this node's term, so that a candidate that was left behind learns of it.
             self.say(from, Message::VoteResponse { pre, granted: false });
             if pre && last < self.log.last() {
+                self.rejected_candidates = self.rejected_candidates.saturating_add(1);
                 self.offer_to(from);
             }
         }
@@ -224,7 +236,7 @@ impl Node {
     fn become_leader(&mut self) {
         assert_eq!(self.writes.durable(), self.hard_state, "elected by a vote that is not durable");
         self.leader = Some(self.options.id);
-        self.elapsed_ticks = 0;
+        (self.elapsed_ticks, self.rejected_candidates) = (0, 0);
         let next = self.log.last().index.next();
         self.state = State::Leader(Box::new(Leader::new(next)));
         self.follow_membership();

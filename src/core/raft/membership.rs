@@ -147,7 +147,10 @@ impl Node {
     /// Leader: steps down once its own removal or demotion is committed. Until then it leads without counting itself (thesis
     /// 4.2.2). Last, it sends the commit index, and tells the best successor to stand for election at once.
     pub(super) fn leave_if_no_voter(&mut self) {
-        if !self.members.is_settled() || self.members.is_voter(self.options.id) {
+        let State::Leader(leader) = &self.state else { return };
+        // A learner that was elected to end a deadlock (see `election`) must first commit an entry of its term.
+        let is_needed = !self.members.is_settled() || self.log.commit() < leader.term_start;
+        if is_needed || self.members.is_voter(self.options.id) {
             return;
         }
         self.replicate();

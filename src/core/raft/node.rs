@@ -43,6 +43,8 @@ pub struct Node {
     /// The election timeout: the node acts when `elapsed_ticks` reaches this.
     pub(super) patience_ticks: u32,
     pub(super) met: Met,
+    /// Pre-votes rejected because the candidate's log was shorter, since a leader was last heard from.
+    pub(super) rejected_candidates: u32,
     /// Tells whether the disk still holds everything that this board has promised. See `storage`.
     pub(super) storage: Storage,
     pub(super) found: Found,
@@ -142,6 +144,7 @@ impl Node {
             patience_ticks: 0,
             elapsed_ticks: 0,
             met: Some(BTreeSet::new()),
+            rejected_candidates: 0,
             found: Found {
                 start: starts.last(),
                 starts,

@@ -21,6 +21,7 @@ impl Node {
     /// Handles a message that only the leader of the current term sends. There cannot be two in one term, so a second one is
     /// ignored.
     pub(super) fn accept_leader(&mut self, from: NodeId) -> bool {
+        self.rejected_candidates = 0;
         match (&self.state, self.leader) {
             (State::Leader(_), _) => return false,
             (State::Follower, Some(leader)) if leader != from => return false,

@@ -61,7 +61,11 @@
 //! answer for that long, the others go on without it, because after an ordinary power cut a majority must be enough. This is the
 //! limit: if the storage was older, and the voter cannot be reached, what only these two had is lost.
 //!
-//! **Memories are not on disk.** If all voters restart, none remembers another, and only the rule above is left. So writes can be
+//! **A vote that nobody remembers.** A candidate that has restarted no longer knows who voted for it, but its disk has the term. So
+//! the greeting tells the last term in which the sender may have been a candidate. A restarted member casts no new vote in that
+//! term or an earlier one. Otherwise the term could get a second leader, with different entries under the same IDs.
+//!
+//! **Memories are not on disk.** If all voters restart, none remembers another, and only the two rules above are left. So writes can be
 //! lost if the only voter that has them comes back later than that, beside an older one. The member table could hold each
 //! member's newest start. But then each start would cost a write on all cards, and where two of three boards have a RAM overlay,
 //! each power cut would need an operator: both would be old for ever, while now the longest log is elected.
@@ -118,6 +122,9 @@ pub struct Memory {
     /// The entry at `index` is from `term`, not from an earlier term. Only greetings carry it, and older versions never set it.
     #[serde(skip)]
     pub is_entry_of_term: bool,
+    /// The sender's [`Node::last_candidacy`]. Only greetings carry it, and older versions never set it.
+    #[serde(skip)]
+    pub last_candidacy: Term,
 }
 
 impl Memory {
@@ -130,6 +137,7 @@ impl Memory {
         is_old: false,
         relays: false,
         is_entry_of_term: false,
+        last_candidacy: Term(0),
     };
 
     /// Updates the memory with a message from the other member. `term_start` is this member's [`Node::term_start`].
@@ -173,6 +181,8 @@ pub(super) struct Unchecked {
     greeted: BTreeSet<NodeId>,
     /// The last request for a vote of each candidate.
     candidates: BTreeMap<NodeId, Envelope>,
+    /// The highest `last_candidacy` in the greetings.
+    last_candidacy: Term,
 }
 
 #[derive(Debug, Default)]
@@ -243,6 +253,7 @@ impl Storage {
             left_ticks: ticks,
             greeted: BTreeSet::new(),
             candidates: BTreeMap::new(),
+            last_candidacy: Term(0),
         })
     }
 
@@ -276,6 +287,9 @@ impl Node {
         self.vote_again_if_one_of_two(by);
         if let Storage::Unchecked(unchecked) = &mut self.storage {
             unchecked.greeted.insert(by);
+            if self.members.latest().contains(by) && memory.last_candidacy <= TERM_MAX {
+                unchecked.last_candidacy = unchecked.last_candidacy.max(memory.last_candidacy);
+            }
             self.check_off();
         }
     }
@@ -357,9 +371,27 @@ impl Node {
             return;
         }
         let candidates = std::mem::take(&mut unchecked.candidates);
+        let last_candidacy = unchecked.last_candidacy;
         self.storage = Storage::Sound;
+        self.abstain_through(last_candidacy);
         self.stand_soon_if_met();
         candidates.into_values().for_each(|request| self.step(request));
+    }
+
+    /// Gives up the votes of all terms up to `term`, by voting for this member itself.
+    fn abstain_through(&mut self, term: Term) {
+        // If the log has an entry of that term, every candidate of the term has a shorter log. This saves a write at most restarts.
+        if term <= self.log.last().term || term < self.hard_state.term {
+            return;
+        }
+        self.become_follower(term, None);
+        self.hard_state.vote.get_or_insert(self.options.id);
+    }
+
+    /// The highest term in which this member may have been a candidate.
+    pub fn last_candidacy(&self) -> Term {
+        let HardState { term, vote } = self.hard_state;
+        if vote == Some(self.options.id) { term } else { Term(term.0.saturating_sub(1)) }
     }
 
     /// Tells whether this member is one of just two voters. The member with the newest log decides, as this member's log may be

@@ -437,6 +437,7 @@ impl Engine {
             Some(peers) => {
                 let node = core.replica.node();
                 peers.set_standing(node.last(), node.two_voters(), node.is_old());
+                peers.set_last_candidacy(node.last_candidacy());
                 node.term_start().into_iter().for_each(|start| peers.set_term_start(start));
                 core.peer_table().into_iter().for_each(|peer_table| peers.set_members(peer_table));
                 core.outbox.to_peers.drain(..).for_each(|message| peers.send(message));

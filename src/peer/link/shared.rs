@@ -18,7 +18,7 @@ use smol::{LocalExecutor, Task, lock::Semaphore};
 use crate::{
     input::Url,
     raft::Memory,
-    types::{ClusterId, EntryId, NodeId, Start},
+    types::{ClusterId, EntryId, NodeId, Start, Term},
 };
 
 use crate::peer::{
@@ -43,6 +43,7 @@ pub(in crate::peer) struct Shared {
     pub(in crate::peer) start: Start,
     /// The end of this board's log.
     pub(in crate::peer) last: Cell<EntryId>,
+    pub(in crate::peer) last_candidacy: Cell<Term>,
     /// The first entry of the latest term in which this board has led.
     pub(in crate::peer) term_start: Cell<Option<EntryId>>,
     pub(in crate::peer) two_voters: Cell<Option<[NodeId; 2]>>,
@@ -86,6 +87,7 @@ impl Shared {
             incarnation,
             start,
             last: Cell::default(),
+            last_candidacy: Cell::default(),
             term_start: Cell::default(),
             two_voters: Cell::default(),
             is_old: Cell::default(),
@@ -139,6 +141,7 @@ impl Shared {
     pub(super) fn memory_of(&self, id: NodeId) -> Memory {
         Memory {
             last: self.last.get(),
+            last_candidacy: self.last_candidacy.get(),
             is_of_two: self.two_voters.get().is_some_and(|voters| voters.contains(&id)),
             is_old: self.is_old.get(),
             relays: true,

@@ -3,11 +3,11 @@
 //! ```text
 //! | 0     | 8      | 10     | 12      | 14      | 15      | 16      | 24   | 32 | 40              | 44          |
 //! | magic | length | lowest | highest | purpose | verdict | cluster | from | to | frame_bytes_max | incarnation |
-//! | known_as | is_led | start  | your_start | term | index | last  | flags | crc32 |
-//! | 52       | 60     | 61     | 77         | 93   | 101   | 109   | 125   | 126   |
+//! | known_as | is_led | start  | your_start | term | index | last  | flags | last_candidacy | crc32 |
+//! | 52       | 60     | 61     | 77         | 93   | 101   | 109   | 125   | 126            | 134   |
 //!
-//! magic "SolderPe"; all numbers little endian; `length` is that of the whole greeting, 130 here. Earlier builds wrote nothing
-//! behind `incarnation`, or behind `is_led`. A later one may put more fields before the CRC, which is always last and covers all
+//! magic "SolderPe"; all numbers little endian; `length` is that of the whole greeting, 138 here. Older versions end after
+//! `incarnation`, `is_led` or `flags`. A later one may put more fields before the CRC, which is always last and covers all
 //! before it.
 //! lowest, highest   protocol versions that the sender supports; the highest common one is used
 //! purpose           0 urgent, 1 bulk, 2 ask: a board that is no member yet (cluster, from and to are 0) asks for the members,
@@ -24,10 +24,11 @@
 //! flags             1: as far as the sender knows, the receiver is one of just two voters; 2: the sender's own storage went back in
 //!                   time, so it does not vote; 4: the sender knows the messages by which learners get sources;
 //!                   8: the entry at `index` is from `term`
+//! last_candidacy    the highest term in which the sender may have been a candidate
 //!
 //! member 1 of cluster 5, at its third start, to member 2, which it knows as 7 and whose second start it remembers, with log 40 in
-//! term 6; its own log ends at 41@7, and the receiver is one of two voters; urgent, 4 MiB, incarnation 9, led:
-//!   53 6f 6c 64 65 72 50 65 82 00 01 00 01 00 00 00  magic, 130, versions 1 to 1, urgent, accepted
+//! term 6; its own log ends at 41@7, it leads term 7, and the receiver is one of two voters; urgent, 4 MiB, incarnation 9, led:
+//!   53 6f 6c 64 65 72 50 65 8a 00 01 00 01 00 00 00  magic, 138, versions 1 to 1, urgent, accepted
 //!   05 00 00 00 00 00 00 00 01 00 00 00 00 00 00 00  cluster, from
 //!   02 00 00 00 00 00 00 00 00 00 40 00              to, frame_bytes_max
 //!   09 00 00 00 00 00 00 00                          incarnation
@@ -37,7 +38,8 @@
 //!   06 00 00 00 00 00 00 00 28 00 00 00 00 00 00 00  term, index
 //!   07 00 00 00 00 00 00 00 29 00 00 00 00 00 00 00  last
 //!   01                                               flags
-//!   ca 90 d3 db                                      crc32
+//!   07 00 00 00 00 00 00 00                          last_candidacy
+//!   61 5b a5 e6                                      crc32
 //! ```
 //!
 //! The side that connected greets first. Bytes behind a greeting are read only after both greetings were checked.
@@ -52,7 +54,7 @@ use crate::{
 const MAGIC: &[u8; 8] = b"SolderPe";
 
 /// The length that this build writes.
-pub const GREETING_BYTES: usize = 130;
+pub const GREETING_BYTES: usize = 138;
 
 /// The length that the first builds wrote.
 const GREETING_BYTES_MIN: usize = 56;
@@ -307,7 +309,8 @@ impl Greeting {
         bytes[44..52].copy_from_slice(&self.incarnation.to_le_bytes());
         bytes[52..60].copy_from_slice(&self.known_as.to_le_bytes());
         bytes[60] = self.is_led.into();
-        let Memory { start, term, index, last, is_of_two, is_old, relays, is_entry_of_term } = self.memory;
+        let Memory { start, term, index, last, is_of_two, is_old, relays, is_entry_of_term, last_candidacy } =
+            self.memory;
         let starts = [self.start.number, self.start.mark, start.number, start.mark];
         let places = [term.0, index.0, last.term.0, last.index.0];
         for (place, number) in bytes[61..125].chunks_exact_mut(8).zip(starts.into_iter().chain(places)) {
@@ -317,8 +320,9 @@ impl Greeting {
             | u8::from(is_old) << 1
             | u8::from(relays) << 2
             | u8::from(is_entry_of_term) << 3;
-        let sum = crc32fast::hash(&bytes[..126]);
-        bytes[126..].copy_from_slice(&sum.to_le_bytes());
+        bytes[126..134].copy_from_slice(&last_candidacy.0.to_le_bytes());
+        let sum = crc32fast::hash(&bytes[..134]);
+        bytes[134..].copy_from_slice(&sum.to_le_bytes());
         bytes
     }
 
@@ -383,6 +387,7 @@ impl Greeting {
                 is_old: flags & 2 != 0,
                 relays: flags & 4 != 0,
                 is_entry_of_term: flags & 8 != 0,
+                last_candidacy: Term(later(126)),
             },
         })
     }
@@ -424,6 +429,7 @@ mod tests {
             is_old: false,
             relays: false,
             is_entry_of_term: false,
+            last_candidacy: Term(7),
         },
     };
 
@@ -431,11 +437,11 @@ mod tests {
     fn the_bytes_of_a_greeting() {
         let bytes = GREETING.encode();
         let drawn = [
-            0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x82, 0, 1, 0, 1, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0,
+            0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x8a, 0, 1, 0, 1, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0,
             0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x40, 0, 9, 0, 0, 0, 0, 0, 0, 0, 7, 0,
             0, 0, 0, 0, 0, 0, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0x33, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0,
             0x22, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 40, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0,
-            0, 41, 0, 0, 0, 0, 0, 0, 0, 1, 0xca, 0x90, 0xd3, 0xdb,
+            0, 41, 0, 0, 0, 0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0, 0, 0x61, 0x5b, 0xa5, 0xe6,
         ];
         assert_eq!(bytes, drawn, "{bytes:02x?}");
         assert_eq!(Greeting::decode(&bytes), Ok(GREETING));
@@ -477,7 +483,7 @@ mod tests {
 
     #[test]
     fn a_longer_greeting_of_a_later_build_is_understood() {
-        let mut bytes = GREETING.encode()[..126].to_vec();
+        let mut bytes = GREETING.encode()[..134].to_vec();
         bytes.extend(b"more");
         bytes[8] += 4;
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
@@ -492,6 +498,8 @@ mod tests {
             bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
             Greeting::decode(&bytes)
         };
+        let memory = Memory { last_candidacy: Term(0), ..GREETING.memory };
+        assert_eq!(shorter(126), Ok(Greeting { memory, ..GREETING }));
         let without_starts = Greeting { start: Start::NONE, memory: Memory::NONE, ..GREETING };
         assert_eq!(shorter(61), Ok(without_starts));
         assert_eq!(shorter(52), Ok(Greeting { known_as: 0, is_led: false, ..without_starts }));

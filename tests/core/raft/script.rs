@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `cluster VOTERS… [learners=ID-…] [election=N] [append= window= uncommitted= tail= apply= reads=BYTES] [bug=NAME]` | new boards; the default limits are generous |
 //! | `board ID [term=N] [vote=ID] [log=TERM-TERM-…] [applied=N] [starts=MARK-MARK-…] [blank]` | a board with that log, in place of an old one or as a new one |
-//! | `greet BY TO [start=N-MARK] [term=N] [index=N] [last=ENTRY] [in-term]` | BY and TO connect; BY remembers this about TO, and its own log ends at `last`; `in-term`: the entry at `index` is from `term` |
+//! | `greet BY TO [start=N-MARK] [term=N] [index=N] [last=ENTRY] [candidacy=N] [in-term]` | BY and TO connect; BY remembers this about TO, its own log ends at `last`, and it was last a candidate in term `candidacy`; `in-term`: the entry at `index` is from `term` |
 //! | `tick ID… [times=N]` | time passes |
 //! | `elect ID` | the board stands for election, and all messages are delivered |
 //! | `deliver`, `drop`, `double` `[from=ID] [to=ID] [kind=NAME]` | handles the messages that wait now; resulting messages wait |
@@ -506,7 +506,9 @@ impl Script {
         let last = args.named.remove("last").map_or(Ok(EntryId::default()), |last| entry_id(&last))?;
         let is_entry_of_term = args.words.front().is_some_and(|word| word == "in-term");
         args.words.drain(..usize::from(is_entry_of_term));
-        self.get(to)?.node.greeted(by, Memory { start, term, index, last, is_entry_of_term, ..Memory::NONE });
+        let last_candidacy = Term(args.number("candidacy", 0)?);
+        let memory = Memory { start, term, index, last, is_entry_of_term, last_candidacy, ..Memory::NONE };
+        self.get(to)?.node.greeted(by, memory);
         Ok(())
     }
 

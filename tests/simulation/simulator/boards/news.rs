@@ -1,6 +1,10 @@
 //! Tells boards which other boards are connected and which have gone, apart from any messages.
 
-use solder::{raft::Memory, replica::Event, types::NodeId};
+use solder::{
+    raft::Memory,
+    replica::Event,
+    types::{NodeId, Term},
+};
 
 use super::super::{
     checkers::Verdict,
@@ -72,13 +76,14 @@ impl World {
         let node = other.replica.node();
         let is_of_two = node.two_voters().is_some_and(|voters| voters.contains(&id));
         let (last, is_old) = (node.last(), node.is_old());
+        let last_candidacy = if relays { node.last_candidacy() } else { Term(0) };
         let known = other.memories.entry(id).or_default();
         if (known.start, known.is_of_two, known.is_old) == (start, is_of_two, is_old) {
             return Ok(());
         }
         // An older version neither sends nor reads the flag.
         let is_entry_of_term = known.is_entry_of_term && relays;
-        let memory = Memory { last, is_of_two, is_old, relays, is_entry_of_term, ..*known };
+        let memory = Memory { last, is_of_two, is_old, relays, is_entry_of_term, last_candidacy, ..*known };
         (known.start, known.is_of_two, known.is_old) = (start, is_of_two, is_old);
         self.feed(id, Event::Greeted { by, memory })
     }
