@@ -63,12 +63,14 @@ part_client_install() {
 part_lint() { .ci/lint; }
 
 part_rust_lint() {
+    # Cargo allows one build at a time in a target directory, and the tests use the default one.
+    export CARGO_TARGET_DIR=$PWD/target/lint
     step cargo fmt --all --check
     step cargo clippy --locked --all-targets -- -D warnings
     # Every build that includes tests enables the feature `testing`, so also check a build without it.
     step cargo clippy --locked --no-default-features --lib --bins -- -D warnings
     # The fuzz targets are a separate workspace. Sharing the target directory reuses the checked dependencies.
-    step cargo check --locked --manifest-path fuzz/Cargo.toml --target-dir target
+    step cargo check --locked --manifest-path fuzz/Cargo.toml
     step env RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps
 }
 

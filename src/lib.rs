@@ -5,7 +5,7 @@
 #![doc = include_str!("../docs/architecture/README.md")]
 
 pub use solder_core::{
-    autopilot, device, lease, logging, raft, replica, snapshot, store, system, types, wal, watch,
+    autopilot, device, input, lease, logging, raft, replica, snapshot, store, system, types, wal, watch,
 };
 
 // First, because other modules declare messages and calls, too.
@@ -22,7 +22,6 @@ pub mod dbus;
 pub mod devices;
 pub mod dns;
 pub mod http;
-pub mod input;
 pub mod join;
 pub mod mdns;
 pub mod member;

@@ -24,6 +24,8 @@ mod demo;
 mod discovery;
 mod elect;
 mod endpoint;
+#[cfg(feature = "gpio")]
+mod fail_safe;
 mod failure;
 mod flags;
 mod get;
@@ -117,6 +119,9 @@ enum Command {
     /// The service calls this command. Run it yourself to debug a device's program.
     #[cfg(feature = "gpio")]
     RunDevice(run_device::Arguments),
+    /// Drive outputs to their safe level after the server has crashed
+    #[cfg(feature = "gpio")]
+    FailSafe(fail_safe::Arguments),
     /// Start a temporary cluster on this machine.
     Demo(demo::Demo),
     /// Bootstrap a new cluster with a discovery URL.
@@ -188,7 +193,7 @@ fn without_globals(command: clap::Command) -> clap::Command {
     let hide = |command: clap::Command| command.args(&hidden);
     ["serve", "join", "restore", "login", "logout", "check-config", "demo", "wal", "completion", "man"]
         .into_iter()
-        .chain(cfg!(feature = "gpio").then_some("run-device"))
+        .chain(["run-device", "fail-safe"].into_iter().filter(|_| cfg!(feature = "gpio")))
         .fold(command, |command, name| command.mut_subcommand(name, hide))
         .mut_subcommand("discovery", |command| command.mut_subcommand("serve", hide))
 }
@@ -203,6 +208,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::CheckConfig(flags) => check_config::run(&flags).map_err(Failure::daemon),
         #[cfg(feature = "gpio")]
         Command::RunDevice(arguments) => run_device::run(&arguments),
+        #[cfg(feature = "gpio")]
+        Command::FailSafe(arguments) => fail_safe::run(&arguments),
         Command::Demo(arguments) => demo::run(arguments).map_err(Failure::daemon),
         Command::Discovery(command) => discovery::run(command, arguments.globals),
         Command::Wal(command) => wal::run(command).map_err(Failure::daemon),

@@ -26,13 +26,18 @@ pub(super) struct Arguments {
     config_file: Option<String>,
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let flags = Flags::of([("config-file", arguments.config_file.clone())]);
+/// Reads the settings as the systemd service does, also when the command is run by hand.
+pub(super) fn service_settings<const N: usize>(
+    flags: [(&'static str, Option<String>); N],
+) -> Result<Settings, Failure> {
     let mut surroundings = Surroundings::here().map_err(Failure::daemon)?;
-    // By hand, the settings of the service count as well.
     let directory = surroundings.environment.entry("CONFIGURATION_DIRECTORY".to_owned());
     directory.or_insert_with(|| "/etc/solder".to_owned());
-    let settings = config::resolve(&flags, &surroundings).map_err(Failure::daemon)?;
+    config::resolve(&Flags::of(flags), &surroundings).map_err(Failure::daemon)
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let settings = service_settings([("config-file", arguments.config_file.clone())])?;
     if arguments.device != "-" {
         Output::new().line(answer(&settings, &arguments.device, arguments.level.as_deref())?);
         return Ok(());

@@ -56,6 +56,7 @@ struct DeviceState {
     health: String,
     reason: String,
     wanted: Option<Wanted>,
+    throttled: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -104,18 +105,23 @@ struct Things {
     failed: Vec<[String; 2]>,
     /// Their boards are not reached: what is known of them is from before.
     away: usize,
+    throttled: Vec<[String; 2]>,
 }
 
 impl Things {
     fn print(self, what: &str, output: &mut Output) {
         let plural = if self.count == 1 { "" } else { "s" };
-        let states = [(self.failed.len(), "failed"), (self.away, "on boards that are not reached")];
+        let states = [
+            (self.failed.len(), "failed"),
+            (self.throttled.len(), "throttled"),
+            (self.away, "on boards that are not reached"),
+        ];
         let states = states.iter().filter(|(count, _)| *count > 0);
         let states: Vec<String> = states.map(|(count, state)| format!("{count} {state}")).collect();
         let states = if states.is_empty() { "good".to_owned() } else { states.join(", ") };
         if self.count > 0 {
             output.line(format_args!("{} {what}{plural}: {states}", self.count));
-            output.columns(&indented(self.failed.into_iter()));
+            output.columns(&indented(self.failed.into_iter().chain(self.throttled)));
         }
     }
 }
@@ -147,7 +153,7 @@ impl Overview {
     fn devices(&self) -> Things {
         let mut devices = Things::default();
         for Device { board, name, device } in self.devices.iter().flatten() {
-            let Some(DeviceState { health, reason, wanted }) = device else { continue };
+            let Some(DeviceState { health, reason, wanted, throttled }) = device else { continue };
             // A program that has failed leaves the state known.
             let is_stuck = !reason.is_empty() && wanted.as_ref().is_some_and(|wanted| wanted.why == *reason);
             devices.count += 1;
@@ -157,6 +163,10 @@ impl Overview {
                 "away" => devices.away += 1,
                 _ if health == "failed" || is_stuck => {
                     devices.failed.push([format!("{board}/{name}"), reason.clone()])
+                }
+                _ if *throttled => {
+                    let reason = "throttled: it changes too often, so its reports or wires are delayed";
+                    devices.throttled.push([format!("{board}/{name}"), reason.to_owned()])
                 }
                 _ => {}
             }
@@ -289,7 +299,11 @@ mod tests {
         let device = |board: &str, health: &str| Device {
             board: board.into(),
             name: "lamp".into(),
-            device: Some(DeviceState { health: health.into(), reason: "no line".into(), wanted: None }),
+            device: Some(DeviceState {
+                health: health.into(),
+                reason: "no line".into(),
+                ..DeviceState::default()
+            }),
         };
         let mut overview = of(&[("leader", "good"), ("voter", "away")]);
         overview.devices =

@@ -34,7 +34,7 @@ use crate::{
 const KINDS: [(&str, &[&str]); 6] = [
     ("led", &["led"]),
     ("pwm", &["pwm", "line", "period", "shortest-pulse", "longest-pulse"]),
-    ("command", &["command", "time-limit"]),
+    ("command", &["command", "time-limit", "run-at-startup"]),
     ("sensor", &["sensor", "scale", "unit", "interval", "change"]),
     ("sensor-command", &["sensor-command", "time-limit", "scale", "unit", "interval", "change"]),
     ("line", &LINE),
@@ -44,7 +44,8 @@ const LINE: [&str; 6] = ["line", "direction", "active-low", "bias", "debounce", 
 const INPUT: [&str; 1] = ["debounce"];
 const OUTPUT: [&str; 1] = ["drive"];
 /// What all outputs have.
-const RULES: [&str; 8] = [
+const RULES: [&str; 9] = [
+    "pulse",
     "initial",
     "restore",
     "failsafe",
@@ -407,6 +408,8 @@ impl Section<'_> {
             is_shut_alone: self
                 .word("when-cut-off", &[("obey", false), ("wires-only", true)])?
                 .unwrap_or_default(),
+            pulse: self.time("pulse")?,
+            runs_at_startup: self.get("run-at-startup", switch)?.unwrap_or(true),
         };
         rules.check().map_err(|error| self.wrong(error))?;
         Ok(rules)

@@ -6,6 +6,7 @@
 
 pub mod autopilot;
 pub mod device;
+pub mod input;
 pub mod lease;
 pub mod logging;
 pub mod raft;

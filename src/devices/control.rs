@@ -1,12 +1,4 @@
-//! Commands for devices of any board, and what came of them.
-//!
-//! ```text
-//!   own board      the agent carries it out, and shares it afterwards: this works without the majority
-//!   another board  `set` and `asked` on a lease --> its report, or nothing within the time: then the command is withdrawn
-//! ```
-//!
-//! A command never comes into effect after its client has given up, unless it is meant to wait (`When::Back`). Where it is withdrawn, the last
-//! command before it stands again: after a start the board goes on with that.
+//! Sends commands to devices of any board, and waits for the result. `device::remote` explains the protocol.
 
 use std::{
     collections::BTreeMap,
@@ -18,65 +10,63 @@ use futures_lite::future::or;
 
 use super::{
     facts,
-    handle::{Client, Done, Order},
+    handle::{Client, Done, Failure, Order},
     view::View,
-    writing::{delete, if_unchanged, put},
 };
 use crate::{
-    device::{DEVICES, DeviceName, Health, House, Level, Part, Report, UNKNOWN},
-    member::{Applied, changes_in},
+    device::{
+        Action, Answer, DEVICES, DeviceName, Health, House, Level, Part,
+        remote::{RemoteCommand, Step, Withdrawal},
+        txn::{delete, if_unchanged, put},
+    },
+    member::{WatchStream, changes_in},
+    signal::moment,
     store::RevRecord,
-    types::{self, Bytes, Error, KeyRange, LeaseId, Outcome, Revision, TxnOp, TxnRequest},
+    types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest},
 };
 
-/// How long the other board may take to answer.
-const ANSWER: Duration = Duration::from_secs(5);
+/// If its server dies, a command expires after between half of this time and all of it.
+const LEASE_TTL: Duration = Duration::from_secs(20);
 
-/// The same once it has taken the command, for example while a program runs.
-const WORK: Duration = Duration::from_secs(60);
-
-/// How long the answer of a board may be under way that took a command just before it was withdrawn.
-const LAST_WORD: Duration = Duration::from_secs(1);
-
-/// A command on a lease ends between half of this time and the whole of it.
-const LEASE_S: i64 = 20;
-
-/// So many commands with a time limit may have followed each other.
+/// How many leased commands in a row are skipped to find the command before them.
 const EARLIER_MAX: usize = 8;
 
 /// What a device is to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    Level(Level),
+    Act(Action),
     Toggle,
-    /// Makes an input of a free line: `input`, `input pull-up`.
+    /// Makes a free line an input: `input`, `input pull-up`.
     Input(String),
     /// Presses a simulated input for this time.
     Press(Duration),
 }
 
-/// What becomes of a command for a board that is away.
+/// What happens to a command if its board is offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// It is not carried out, now or later.
+    /// The command fails.
     Now,
-    /// It waits until the board is back.
+    /// The command waits until the board is back.
     Back,
 }
 
-/// Why a device did not do what it was told.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
-    /// The device cannot do it: why.
-    Device(String),
-    /// Its board does not answer: what became of the command.
-    Away(String),
-    Cluster(Error),
+/// A command for another board, as it is written.
+struct Outgoing<'a> {
+    device: &'a DeviceName,
+    part: Part,
+    text: &'a str,
+    by: &'a str,
+    is_leased: bool,
+    /// The board claims and answers this command.
+    is_claimed: bool,
+    /// If the board does not respond, the command stays for it.
+    may_wait: bool,
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Failure {
-        Failure::Cluster(error)
+impl Outgoing<'_> {
+    fn waiting_state(&self) -> String {
+        format!("{} once {} is back", self.text, self.device.board)
     }
 }
 
@@ -88,40 +78,37 @@ impl View {
         by: &Client,
         when: When,
     ) -> Result<Done, Failure> {
-        match self.own().filter(|_| device.board == self.member().name()) {
-            // `set` says what a line is after a restart.
-            Some(own) if !matches!(command, Command::Input(_)) => {
-                let order = match command {
-                    Command::Press(held) => {
-                        own.order(&device.name, Order::Press(true), by).await.map_err(Failure::Device)?;
-                        Timer::after(*held).await;
-                        Order::Press(false)
-                    }
-                    Command::Toggle => Order::Toggle,
-                    Command::Level(level) => Order::Level(*level),
-                    Command::Input(_) => unreachable!("it has been sorted out"),
-                };
-                own.order(&device.name, order, by).await.map_err(Failure::Device)
+        let own = self.own().filter(|_| device.board == self.cluster().name());
+        let (own, order) = match (own, command) {
+            // `set` tells what a free line is after a restart, so that command always goes through the cluster.
+            (None, _) | (_, Command::Input(_)) => {
+                return self.command_remotely(device, command, &by.name, when).await;
             }
-            _ => self.command_elsewhere(device, command, &by.name, when).await,
-        }
+            (Some(own), Command::Act(action)) => (own, Order::Act(*action)),
+            (Some(own), Command::Toggle) => (own, Order::Toggle),
+            (Some(own), Command::Press(held)) => {
+                own.order(&device.name, Order::Press(true), by).await?;
+                Timer::after(*held).await;
+                (own, Order::Press(false))
+            }
+        };
+        own.order(&device.name, order, by).await
     }
 
-    /// Withdraws a command that its board has not seen yet. False: there is none.
+    /// Withdraws a command that its board has not seen yet. Returns false if there is none.
     pub async fn cancel(&self, device: &DeviceName) -> Result<bool, Failure> {
-        let (house, set) = self.board(device).await?;
+        let (house, set) = self.read_board(device).await?;
         let waits = house.state(device).and_then(|state| state.wanted).is_some_and(|wanted| wanted.waits);
-        Ok(waits && self.take_back(device, set).await?)
+        Ok(waits && self.restore_earlier(device, set).await?)
     }
 
-    /// What is known of a device's board, and the revision of the device's `set`.
-    async fn board(&self, device: &DeviceName) -> Result<(House, Revision), Error> {
-        self.member().read_barrier().await?;
-        let mut house = House::new(None);
-        let mut set = Revision(0);
+    /// Reads the keys of a device's board. Also returns the revision of the device's `set`.
+    async fn read_board(&self, device: &DeviceName) -> Result<(House, Revision), Error> {
+        self.cluster().read_barrier().await?;
+        let (mut house, mut set) = (House::new(None), Revision(0));
         let key = format!("{DEVICES}{}", device.board);
         for range in [KeyRange::single(key.as_bytes()), KeyRange::prefix(format!("{key}/").as_bytes())] {
-            for row in &self.member().read_here(range).await?.0 {
+            for row in &self.cluster().read_here(range).await?.0 {
                 facts::hear(&mut house, row);
                 if row.key == device.key(&Part::Set) {
                     set = row.rev.main;
@@ -131,225 +118,242 @@ impl View {
         Ok((house, set))
     }
 
-    async fn command_elsewhere(
+    async fn command_remotely(
         &self,
         device: &DeviceName,
         command: &Command,
         by: &str,
         when: When,
     ) -> Result<Done, Failure> {
-        // Otherwise the client would wait for a majority that this server has lost already.
-        if !self.member().has_leader() {
+        // Otherwise the client would wait for a quorum that this server has already lost.
+        if !self.cluster().has_leader() {
             return Err(Error::NoLeader.into());
         }
-        let (house, _) = self.board(device).await?;
-        let state = house.state(device);
-        let board = &device.board;
-        let is_away = match &state {
+        let (house, _) = self.read_board(device).await?;
+        let (board, state) = (&device.board, house.state(device));
+        let is_offline = match &state {
             Some(state) => state.health == Health::Away,
             // A free line.
             None => house.devices().next().is_some() && !house.is_there(board),
         };
-        if is_away && when == When::Now {
+        if is_offline && when == When::Now {
             return Err(Failure::Away(format!("{board} is away, so the command was not given")));
         }
-        // A board of a released build forgets the level of its last command together with that.
-        let is_limited = when == When::Now && house.acknowledges(board);
+        let is_momentary = state.as_ref().is_some_and(|state| state.momentary);
+        let claims = house.claims_commands(board);
         let text = match command {
             Command::Press(held) => return self.press(device, *held).await,
-            Command::Level(level) => level.to_string(),
+            Command::Act(Action::Timed(..) | Action::Pulse) if !claims => {
+                return Err(Failure::Device(format!(
+                    "{board} runs an older version of Solder, which has no timed commands or pulses. Upgrade it first"
+                )));
+            }
+            Command::Act(action)
+                if when == When::Back
+                    && action.level().is_on()
+                    && (is_momentary || *action == Action::Pulse) =>
+            {
+                return Err(Failure::Device(
+                    "a pulse cannot wait for its board. Leave out --when-back".to_owned(),
+                ));
+            }
+            Command::Act(action) => action.to_string(),
             Command::Toggle => {
-                let is_on = state.as_ref().and_then(|state| state.is_wanted_on());
-                let unknown = || Failure::Device("its state is unknown: command on or off".to_owned());
-                Level::from(!is_on.ok_or_else(unknown)?).to_string()
+                let unknown =
+                    || Failure::Device("its state is unknown. Switch it on or off instead".to_owned());
+                Level::from(!state.and_then(|state| state.is_wanted_on()).ok_or_else(unknown)?).to_string()
             }
             Command::Input(text) => text.clone(),
         };
-        let lease = if is_limited && !matches!(command, Command::Input(_)) {
-            self.lease().await?
-        } else {
-            LeaseId::NONE
+        // Version 0.1 forgets the level of an output when the lease of its command expires.
+        let is_leased = !matches!(command, Command::Input(_))
+            && (claims || when == When::Now && house.acknowledges(board));
+        let outgoing = Outgoing {
+            device,
+            part: Part::Set,
+            text: &text,
+            by,
+            is_leased,
+            is_claimed: claims && is_leased,
+            may_wait: when == When::Back && !is_leased,
         };
-        let revision = self.put(device, &[(Part::Asked, by), (Part::Set, &text)], lease).await?;
-        let answered = if is_away { None } else { self.answer(device, revision, &text, ANSWER).await };
-        match answered {
-            Some(done) => done,
-            None if when == When::Back => {
-                Ok(Done { state: format!("{text} once {board} is back"), is_shared: true })
+        if !is_offline {
+            match self.send(&outgoing).await {
+                Err(Failure::Away(_)) if when == When::Back => {}
+                result => return result,
             }
-            None => match self.take_back(device, revision).await {
-                // The board may have come back in that moment.
-                Ok(true) => self.answer(device, revision, &text, LAST_WORD).await.unwrap_or_else(|| {
-                    Err(Failure::Away(format!(
-                        "{board} has not answered within {} s, so the command was withdrawn",
-                        ANSWER.as_secs()
-                    )))
-                }),
-                Ok(false) if !self.is_taken(device).await? => {
-                    Err(Failure::Away("the command was withdrawn, or another one came".to_owned()))
-                }
-                Ok(false) => self.answer(device, revision, &text, WORK).await.unwrap_or_else(|| {
-                    Err(Failure::Device(format!("it is not {text} yet: {board} has taken the command")))
-                }),
-                Err(error) if lease.is_none() => Err(error.into()),
-                Err(_) => Err(Failure::Away(format!(
-                    "{board} has not answered, and neither does the cluster: the command ends by itself within {LEASE_S} s"
-                ))),
-            },
         }
+        let outgoing = Outgoing { is_leased: false, ..outgoing };
+        self.write(&outgoing).await?;
+        Ok(Done { state: outgoing.waiting_state(), is_shared: true })
     }
 
     async fn press(&self, device: &DeviceName, held: Duration) -> Result<Done, Failure> {
-        let lease = self.lease().await?;
-        self.play(device, "on", lease).await?;
+        let outgoing = |text| Outgoing {
+            device,
+            part: Part::Press,
+            text,
+            by: "",
+            is_leased: true,
+            is_claimed: false,
+            may_wait: false,
+        };
+        self.send(&outgoing("on")).await?;
         Timer::after(held).await;
-        self.play(device, "off", lease).await
+        self.send(&outgoing("off")).await
     }
 
-    async fn play(&self, device: &DeviceName, value: &str, lease: LeaseId) -> Result<Done, Failure> {
-        let revision = self.put(device, &[(Part::Press, value)], lease).await?;
-        if let Some(done) = self.answer(device, revision, "", ANSWER).await {
-            return done;
+    /// Writes a command and waits for its result.
+    async fn send(&self, outgoing: &Outgoing<'_>) -> Result<Done, Failure> {
+        let mut result = self.follow_command(outgoing, self.write(outgoing).await?).await;
+        // The board was just coming back. It has certainly not executed the command.
+        if matches!(result, Ok((Answer::Late, _))) {
+            result = self.follow_command(outgoing, self.write(outgoing).await?).await;
         }
-        // The press ends with its key.
-        let press = device.key(&Part::Press);
-        let ended = self.replace(&press, revision, vec![delete(KeyRange::single(press.clone()))]).await;
-        let when = if ended.is_ok() { "was withdrawn" } else { "ends by itself soon" };
-        Err(Failure::Away(format!("{} has not answered, so the press {when}", device.board)))
+        let (answer, state) = result?;
+        Done { state, is_shared: true }.unless(answer)
     }
 
-    /// Commands that follow each other share a lease, because each is written into every log.
-    async fn lease(&self) -> Result<LeaseId, Error> {
-        let known = self.0.command_lease.get();
-        if let Some((lease, _)) =
-            known.filter(|(_, granted)| granted.elapsed() < Duration::from_secs(LEASE_S as u64 / 2))
-        {
-            return Ok(lease);
-        }
-        let lease = self.member().lease_grant(LeaseId::NONE, LEASE_S).await?.0;
-        self.0.command_lease.set(Some((lease, Instant::now())));
-        Ok(lease)
-    }
-
-    /// Writes parts of a device in one revision.
-    async fn put(
+    /// Returns the board's answer with the state of the device.
+    async fn follow_command(
         &self,
-        device: &DeviceName,
-        parts: &[(Part, &str)],
-        lease: LeaseId,
-    ) -> Result<Revision, Failure> {
-        let put = |(part, value): &(Part, &str)| put(device.key(part), *value, lease);
-        let request = TxnRequest { success: parts.iter().map(put).collect(), ..TxnRequest::default() };
-        match self.member().propose(types::Command::Txn(request)).await {
-            Ok(Applied { outcome: Outcome::Txn(txn), .. }) => Ok(txn.revision),
-            Ok(Applied { outcome, .. }) => panic!("a transaction led to {outcome:?}"),
-            Err(error) => {
-                if error == Error::LeaseNotFound {
-                    self.0.command_lease.set(None);
+        outgoing: &Outgoing<'_>,
+        revision: Revision,
+    ) -> Result<(Answer, String), Failure> {
+        let device = outgoing.device;
+        let expected = if outgoing.part == Part::Set { outgoing.text } else { "" };
+        let expected = (!outgoing.is_claimed).then(|| expected.to_owned());
+        let (mut command, mut step) = RemoteCommand::new(&device.board, revision, expected);
+        let mut reports =
+            self.cluster().watch_after(KeyRange::single(device.key(&Part::Info)), revision).ok();
+        loop {
+            step = match step {
+                Step::Wait(time) => {
+                    let timeout = async {
+                        moment(Some(Instant::now() + time)).await;
+                        None
+                    };
+                    match or(async { Some(next_answer(&command, &mut reports).await) }, timeout).await {
+                        Some(answer) => return Ok(answer),
+                        None => command.timed_out(),
+                    }
                 }
+                Step::Withdraw if outgoing.may_wait => return Ok((Answer::Done, outgoing.waiting_state())),
+                Step::Withdraw => {
+                    command.withdrawn(self.withdraw(outgoing, revision).await.unwrap_or(Withdrawal::Failed))
+                }
+                Step::GiveUp(Answer::Unknown(reason)) => {
+                    return Err(Failure::Unknown(Failure::unknown(&reason)));
+                }
+                Step::GiveUp(answer) => {
+                    return Err(Failure::Away(answer.error().unwrap_or_default().to_owned()));
+                }
+            }
+        }
+    }
+
+    /// Returns the revision of the command.
+    async fn write(&self, outgoing: &Outgoing<'_>) -> Result<Revision, Failure> {
+        let lease = if outgoing.is_leased { self.lease().await? } else { LeaseId::NONE };
+        let asked = (outgoing.part == Part::Set).then_some((&Part::Asked, outgoing.by));
+        let parts = asked.into_iter().chain([(&outgoing.part, outgoing.text)]);
+        let success = parts.map(|(part, value)| put(outgoing.device.key(part), value, lease)).collect();
+        match self.cluster().txn(TxnRequest { success, ..TxnRequest::default() }).await {
+            Ok(committed) => Ok(committed.revision),
+            Err(error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady)) => {
+                Err(Failure::Unknown(Failure::unknown(&format!(
+                    "the cluster did not confirm the command ({error})"
+                ))))
+            }
+            Err(error) => {
+                self.0.command_lease.set(None);
                 Err(error.into())
             }
         }
     }
 
-    /// Has the board itself written `set`, because it has taken a command?
-    async fn is_taken(&self, device: &DeviceName) -> Result<bool, Error> {
-        let mut revisions = Vec::new();
-        for part in [Part::Set, Part::Reason] {
-            let (rows, _) = self.member().read_here(KeyRange::single(device.key(&part))).await?;
-            revisions.push(rows.first().map(|row| row.rev.main));
+    /// Commands that follow each other share a lease, because granting one is a write on every board.
+    async fn lease(&self) -> Result<LeaseId, Error> {
+        if let Some((lease, _)) =
+            self.0.command_lease.get().filter(|(_, granted)| granted.elapsed() < LEASE_TTL / 2)
+        {
+            return Ok(lease);
         }
-        Ok(revisions[0].is_some() && revisions[0] == revisions[1])
+        let lease = self.cluster().keep_lease(None, LEASE_TTL).await?;
+        self.0.command_lease.set(Some((lease, Instant::now())));
+        Ok(lease)
     }
 
-    /// Withdraws the command of this revision, unless there is a newer one. False: there is.
-    async fn take_back(&self, device: &DeviceName, revision: Revision) -> Result<bool, Error> {
-        let parts = [Part::Set, Part::Asked, Part::Reason];
+    async fn withdraw(&self, outgoing: &Outgoing<'_>, revision: Revision) -> Result<Withdrawal, Error> {
+        let (device, key) = (outgoing.device, outgoing.device.key(&outgoing.part));
+        if outgoing.part == Part::Press {
+            self.replace(&key, revision, vec![delete(KeyRange::single(key.clone()))]).await?;
+            return Ok(Withdrawal::Unclaimed);
+        }
+        if self.restore_earlier(device, revision).await? {
+            return Ok(Withdrawal::Unclaimed);
+        }
+        let (reason, _) = self.cluster().read_here(KeyRange::single(device.key(&Part::Reason))).await?;
+        Ok(if reason.iter().any(|row| row.rev.main > revision) {
+            Withdrawal::TooLate
+        } else {
+            Withdrawal::Unclaimed
+        })
+    }
+
+    /// Replaces the command of this revision with the one before it. Returns false if `set` has changed since.
+    async fn restore_earlier(&self, device: &DeviceName, revision: Revision) -> Result<bool, Error> {
         let earlier = self.earlier(device, revision).await?;
         let operation = |part: &Part| match (earlier.get(part), part) {
             (Some(value), _) => Some(put(device.key(part), value.clone(), LeaseId::NONE)),
-            // It belongs to the board.
             (None, Part::Reason) => None,
             (None, _) => Some(delete(KeyRange::single(device.key(part)))),
         };
-        self.replace(&device.key(&Part::Set), revision, parts.iter().filter_map(operation).collect()).await
+        // `reason` comes first, so that the board does not take a command that it has executed for a new one.
+        let operations = [Part::Reason, Part::Asked, Part::Set].iter().filter_map(operation).collect();
+        self.replace(&device.key(&Part::Set), revision, operations).await
     }
 
-    /// The last command before this revision that had no time limit. It has a reason if its board had taken it. Empty: there was none, or its
-    /// history is gone.
+    /// The last command without a lease before this revision. It has a reason if the board has acknowledged it.
     async fn earlier(&self, device: &DeviceName, revision: Revision) -> Result<BTreeMap<Part, Bytes>, Error> {
         let mut at = revision;
         for _ in 0..EARLIER_MAX {
-            let before = Revision(at.0 - 1);
             let range = KeyRange::prefix(&[&device.key(&Part::State)[..], b"/"].concat());
-            let rows = match self.member().read_here_at(range, before).await {
+            let rows = match self.cluster().read_matching(range, Revision(at.0 - 1), |_| true).await {
                 Err(Error::Compacted(_)) => break,
                 read => read?.0,
             };
             let row = |part: &Part| rows.iter().find(|row| row.key == device.key(part));
             let Some(set) = row(&Part::Set) else { break };
             at = set.rev.main;
-            if !set.lease.is_none() {
-                continue;
+            if set.lease.is_none() {
+                let value = |part: Part| {
+                    row(&part).filter(|row| row.rev.main >= at).map(|row| (part, row.value.clone()))
+                };
+                return Ok([Part::Set, Part::Asked, Part::Reason].into_iter().filter_map(value).collect());
             }
-            let of_it = [Part::Set, Part::Asked, Part::Reason].into_iter().filter_map(|part| {
-                let row = row(&part).filter(|row| row.rev.main >= at)?;
-                Some((part, row.value.clone()))
-            });
-            return Ok(of_it.collect());
         }
         Ok(BTreeMap::new())
     }
 
-    /// Does this if the key still has this revision.
     async fn replace(&self, key: &Bytes, revision: Revision, success: Vec<TxnOp>) -> Result<bool, Error> {
-        let request = if_unchanged(key.clone(), revision, success);
-        let applied = self.member().propose(types::Command::Txn(request)).await?;
-        Ok(matches!(applied.outcome, Outcome::Txn(txn) if txn.succeeded))
-    }
-
-    /// Waits for the report that says what came of a command. `None`: there is none in time.
-    async fn answer(
-        &self,
-        device: &DeviceName,
-        revision: Revision,
-        wanted: &str,
-        time: Duration,
-    ) -> Option<Result<Done, Failure>> {
-        let done = |record: &RevRecord| judge(&facts::report(&record.value)?, revision, wanted);
-        let answer = async {
-            let (rows, mut stream) = self.member().follow(KeyRange::single(device.key(&Part::Info))).await?;
-            let mut answer = rows.first().and_then(done);
-            while answer.is_none() {
-                let Some(events) = changes_in(stream.next().await?.what) else { break };
-                answer = events.iter().rev().find_map(|event| done(&event.record));
-            }
-            Ok(answer)
-        };
-        let late = async {
-            Timer::after(time).await;
-            Ok(None)
-        };
-        or(answer, late).await.unwrap_or_else(|error: Error| Some(Err(error.into())))
+        Ok(self.cluster().txn(if_unchanged(key.clone(), revision, success)).await?.succeeded)
     }
 }
 
-/// What a report says of a command. `None`: nothing yet.
-fn judge(report: &Report, revision: Revision, wanted: &str) -> Option<Result<Done, Failure>> {
-    if report.set < revision.0.unsigned_abs() {
-        return None;
+/// Waits for the report that answers a command. It waits forever if the watch has failed, so the command times out.
+async fn next_answer(command: &RemoteCommand, reports: &mut Option<WatchStream>) -> (Answer, String) {
+    let answer = |row: &RevRecord| {
+        facts::report(&row.value).and_then(|report| Some((command.answer(&report)?, report.state)))
+    };
+    while let Some(watch) = reports {
+        let Some(events) = watch.next().await.ok().and_then(|message| changes_in(message.what)) else {
+            break;
+        };
+        if let Some(answer) = events.iter().find_map(|event| answer(&event.record)) {
+            return answer;
+        }
     }
-    if !report.error.is_empty() {
-        return Some(Err(Failure::Device(report.error.clone())));
-    }
-    // A pause, or a program that runs.
-    if !report.wanted.is_empty() {
-        return None;
-    }
-    let is_level = Level::parse(wanted).is_some();
-    Some(if report.state == UNKNOWN || is_level && report.state != wanted {
-        Err(Failure::Device(format!("it is {}: something else has switched it meanwhile", report.state)))
-    } else {
-        Ok(Done { state: report.state.clone(), is_shared: true })
-    })
+    *reports = None;
+    std::future::pending().await
 }

@@ -35,7 +35,7 @@ pub fn hear(house: &mut House, record: &RevRecord) {
         Part::Label => Fact::Label(text().as_deref().and_then(label)),
         Part::Wire(input) => Fact::Wire(input, text()),
         // `info` has it, too. A press is over before anything could show it.
-        Part::State | Part::Press => return,
+        Part::State | Part::Press | Part::Saved => return,
     };
     house.hear(&device, record.rev.main, fact);
 }

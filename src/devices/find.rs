@@ -76,7 +76,8 @@ mod tests {
             ]
             .map(|(name, line)| (name.to_owned(), state(line)))
             .into(),
-            boards: [("Kitchen".to_owned(), BoardOverview { host: "corridor".into(), lines })].into(),
+            boards: [("Kitchen".to_owned(), BoardOverview { host: "corridor".into(), lines, protocol: 1 })]
+                .into(),
             notes: Vec::new(),
         };
         for (given, found) in [

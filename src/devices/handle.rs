@@ -2,13 +2,21 @@
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
+use async_io::Timer;
+use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
 
-use super::{agent::Agent, settings::Bias};
-use crate::device::{Level, Report};
+use super::agent::Agent;
+use crate::{
+    device::{Action, Answer, Bias, Level, Report},
+    types::Error,
+};
 
 /// Requests that wait. Each client waits for its answer, so these are as many as clients at one moment.
 const REQUESTS_MAX: usize = 64;
+
+/// How long a shutdown waits for programs and files. systemd kills the process after 90 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// What the agent is to do. It passes the time.
 pub(super) type Request = Box<dyn FnOnce(&mut Agent, Duration)>;
@@ -25,8 +33,7 @@ pub struct Client {
 /// A command for a device of this board, given on this board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    Level(Level),
-    /// The other one of on and off.
+    Act(Action),
     Toggle,
     /// Presses a simulated input, or ends that.
     Press(bool),
@@ -36,8 +43,43 @@ pub enum Order {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
     pub state: String,
-    /// The cluster knows it. Otherwise this board is cut off, and shares it later.
+    /// The cluster has the new state. Otherwise the board has saved it locally, and syncs it later.
     pub is_shared: bool,
+}
+
+impl Done {
+    /// Turns the answer of a board into the result for a client.
+    pub(super) fn unless(self, answer: Answer) -> Result<Done, Failure> {
+        match answer {
+            Answer::Done => Ok(self),
+            Answer::Unknown(reason) => Err(Failure::Unknown(Failure::unknown(&reason))),
+            failed => Err(Failure::Device(failed.error().unwrap_or_default().to_owned())),
+        }
+    }
+}
+
+/// Why a command did not succeed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The device cannot do it. The command will never take effect.
+    Device(String),
+    /// The board does not respond. The text tells what happened to the command.
+    Away(String),
+    /// The command may have taken effect, or may still do so.
+    Unknown(String),
+    Cluster(Error),
+}
+
+impl Failure {
+    pub(super) fn unknown(reason: &str) -> String {
+        format!("the outcome is unknown: {reason}. Check the device with `solder gpio get`")
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        Failure::Cluster(error)
+    }
 }
 
 /// What programs do with a line by its number, as `GPIO17` is 17.
@@ -102,29 +144,39 @@ pub struct Handle {
 }
 
 impl Handle {
-    pub fn new() -> (Handle, Requests) {
+    pub fn new(bytes_a_day: u64) -> (Handle, Requests) {
         let (requests, receiver) = bounded(REQUESTS_MAX);
-        let reported = Rc::<Cell<Reported>>::default();
+        let reported = Rc::new(Cell::new(Reported { bytes: 0, bytes_a_day }));
         (Handle { requests, reported: reported.clone() }, Requests { receiver, reported })
     }
 
-    /// Carries out a command for a device of this board, also while that is cut off from the cluster. It is answered once the hardware
-    /// has the level, and the command survives a power cut. Errors: a sentence that says why the hardware does not have it.
-    pub async fn order(&self, name: &str, order: Order, by: &Client) -> Result<Done, String> {
+    /// Executes a command for a device of this board, with or without a quorum. It succeeds once the hardware has the level, and the
+    /// command would survive a power cut.
+    pub async fn order(&self, name: &str, order: Order, by: &Client) -> Result<Done, Failure> {
         let (name, by) = (name.to_owned(), by.clone());
-        let order = move |agent: &mut Agent, now, answer| agent.order(now, (&name, order, &by), answer);
+        let order = move |agent: &mut Agent, now, reply| agent.order(now, &name, order, &by, reply);
         let done = self.begin(1, order).await.recv().await;
-        done.unwrap_or_else(|_| Err("the devices of this board are not served".to_owned()))
+        done.unwrap_or_else(|_| Err(Failure::Unknown(Failure::unknown("Solder is shutting down"))))
+    }
+
+    /// Rejects further commands, and waits until the outputs that need it are at their safe level.
+    pub async fn stop(&self) {
+        let stopped = async { _ = self.begin(1, |agent, _, stopped| agent.stop(stopped)).await.recv().await };
+        let timeout = async {
+            Timer::after(STOP_TIMEOUT).await;
+            log::error!("stopping, although some outputs have not confirmed their safe level");
+        };
+        or(stopped, timeout).await;
     }
 
     /// The devices as they are at this moment, whether the cluster knows it or not.
     pub async fn reports(&self) -> BTreeMap<String, Report> {
-        self.ask(|agent, now| agent.board.reports(now)).await.unwrap_or_default()
+        self.ask(|agent, now| agent.controller.reports(now)).await.unwrap_or_default()
     }
 
     /// Is told whenever `reports` has something new, but not what.
     pub async fn changes(&self) -> Receiver<()> {
-        self.begin(1, |agent, _, follower| agent.followers.push(follower)).await
+        self.begin(1, |agent, _, follower| agent.follow(follower)).await
     }
 
     pub async fn pin(&self, call: PinCall) -> Result<u32, PinError> {
@@ -134,8 +186,8 @@ impl Handle {
     /// Tells of all changes from now on. One that does not keep up misses the oldest.
     pub async fn listen(&self, changes_max: usize) -> Receiver<Levels> {
         let begin = |agent: &mut Agent, _, listener: Sender<Levels>| {
-            let _ = listener.try_send(agent.levels);
-            agent.listeners.push(listener);
+            let _ = listener.try_send(agent.pins.levels);
+            agent.pins.listeners.push(listener);
         };
         self.begin(changes_max, begin).await
     }

@@ -1,112 +1,101 @@
-//! Gives the keys of renamed devices their new names, as soon as this board reaches a majority.
+//! Moves the keys of renamed devices to their new names.
 //!
-//! ```text
-//!   start --> own store --> `rename` --> rows with which the board begins
-//!   a leader is there --> the same keys, up to date --> `rename` --> one transaction; again if a key has changed meanwhile
-//! ```
-//!
-//! A report would replace the list that tells which line a device had, so the board reports nothing before this has ended.
+//! The board starts with the keys as they will be. It moves them in the cluster before its first report, because that report replaces
+//! the list that tells which line each device had.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
-    time::Duration,
+    rc::Rc,
 };
-
-use async_io::Timer;
 
 use super::{
     rename::{Renaming, Start, rename},
     settings::Device,
 };
 use crate::{
-    device::DEVICES,
-    member::Member,
-    signal::Job,
+    device::{DEVICES, DeviceName, Part},
+    member::Cluster,
     store::RevRecord,
-    types::{Command, Error, KeyRange, Outcome, Revision},
+    types::{Error, KeyRange, Revision},
 };
 
-/// The pause after something has failed.
-const RETRY: Duration = Duration::from_secs(1);
+#[derive(Clone)]
+pub(super) struct Mover {
+    devices: Rc<BTreeMap<String, Device>>,
+    /// The revision of this board's store when it started.
+    revision: Revision,
+    is_done: Rc<Cell<bool>>,
+}
 
-/// Returns what has been renamed according to this board's own store, and the job if there is something to move: it ends when the cluster
-/// has the keys under their present names. `own` are the rows of this board alone: it begins with them if those of all boards cannot be
-/// read.
-pub(super) async fn begin(
-    member: &Member,
-    devices: &BTreeMap<String, Device>,
-    own: Vec<RevRecord>,
-) -> (Renaming, Option<Job<()>>) {
-    let (rows, revision) = match read(member).await {
-        Ok(read) => read,
+/// Returns what was renamed according to this board's own store.
+pub(super) async fn begin(cluster: &Cluster, devices: &BTreeMap<String, Device>) -> (Renaming, Mover) {
+    let mut mover =
+        Mover { devices: Rc::new(devices.clone()), revision: Revision(i64::MAX), is_done: Rc::default() };
+    let renaming = match read(cluster).await {
+        Ok((rows, revision)) => {
+            mover.revision = revision;
+            mover.plan(cluster, &rows)
+        }
         Err(error) => {
-            log::warn!(
-                "the devices of the other boards cannot be read, so devices that were renamed begin anew: {error}"
-            );
-            return (Renaming { rows: own, ..Renaming::default() }, None);
+            log::info!("cannot read the keys of devices yet: {error}. Outputs start without them");
+            Renaming::default()
         }
     };
-    let renaming = renamed(member, devices, revision, &rows);
     renaming.renamed.iter().for_each(|text| log::info!("{text}"));
     renaming.undecided.iter().for_each(|text| log::warn!("{text}"));
-    let is_moving = renaming.request.is_some() || member.former_name().is_some();
-    let job = is_moving.then(|| -> Job<()> { Box::pin(settle(member.clone(), devices.clone(), revision)) });
-    (renaming, job)
+    (renaming, mover)
 }
 
-async fn read(member: &Member) -> Result<(Vec<RevRecord>, Revision), Error> {
-    member.read_here(KeyRange::prefix(DEVICES.as_bytes())).await
-}
-
-fn renamed(
-    member: &Member,
-    devices: &BTreeMap<String, Device>,
-    revision: Revision,
-    rows: &[RevRecord],
-) -> Renaming {
-    let (board, former_name) = (member.name(), member.former_name());
-    let others: BTreeSet<String> = member.other_names().into_iter().collect();
-    let start = Start {
-        board: &board,
-        member: member.id(),
-        former_name: former_name.as_deref(),
-        others: &others,
-        devices,
-        revision,
+/// Reads the lists and wires of all boards, and all keys of the names that this board has or had.
+async fn read(cluster: &Cluster) -> Result<(Vec<RevRecord>, Revision), Error> {
+    let (id, others) = (cluster.id(), cluster.named_members());
+    let is_foreign = |board: &str| {
+        board != cluster.name() && others.iter().any(|(other, name)| *other != id && name == board)
     };
-    rename(&start, rows)
+    let is_needed = |key: &[u8]| {
+        DeviceName::of_key(key).is_none_or(|(device, part)| {
+            matches!(part, Part::Wire(_) | Part::Set) || !is_foreign(&device.board)
+        })
+    };
+    cluster.read_matching(KeyRange::prefix(DEVICES.as_bytes()), Revision(0), is_needed).await
 }
 
-async fn settle(member: Member, devices: BTreeMap<String, Device>, revision: Revision) {
-    loop {
-        member.leader_change(false, None).await;
-        match step(&member, &devices, revision).await {
-            Ok(true) => return member.forget_former_name(),
-            // A client has changed one of the keys.
-            Ok(false) => Timer::after(RETRY).await,
+impl Mover {
+    fn plan(&self, cluster: &Cluster, rows: &[RevRecord]) -> Renaming {
+        let (board, former_name, member) = (cluster.name(), cluster.former_name(), cluster.id());
+        let others = cluster.named_members().into_iter().filter(|(id, _)| *id != member);
+        let others: BTreeSet<String> = others.map(|(_, name)| name).collect();
+        let (former_name, devices, revision) = (former_name.as_deref(), &*self.devices, self.revision);
+        rename(&Start { board: &board, member, former_name, others: &others, devices, revision }, rows)
+    }
+
+    /// Returns once the cluster has all keys under their current names.
+    pub(super) async fn finish(&self, cluster: &Cluster) -> Result<(), Error> {
+        if self.is_done.get() {
+            return Ok(());
+        }
+        match self.move_keys(cluster).await {
             Err(Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge) => {
                 log::warn!(
-                    "the commands and wires of this board's devices stay under their old names, because they are too many or too long"
+                    "the commands and wires of renamed devices keep their old names, because they are too many or too long"
                 );
-                return member.forget_former_name();
             }
-            Err(error) => {
-                log::debug!("the keys of renamed devices are moved later: {error}");
-                Timer::after(RETRY).await
-            }
-        };
+            moved => moved?,
+        }
+        cluster.forget_former_name();
+        self.is_done.set(true);
+        Ok(())
     }
-}
 
-/// True: everything is where it belongs.
-async fn step(
-    member: &Member,
-    devices: &BTreeMap<String, Device>,
-    revision: Revision,
-) -> Result<bool, Error> {
-    member.read_barrier().await?;
-    let (rows, _) = read(member).await?;
-    let Some(request) = renamed(member, devices, revision, &rows).request else { return Ok(true) };
-    let applied = member.propose(Command::Txn(request)).await?;
-    Ok(matches!(&applied.outcome, Outcome::Txn(done) if done.succeeded))
+    async fn move_keys(&self, cluster: &Cluster) -> Result<(), Error> {
+        // The transaction fails only if a client has changed one of the keys since they were read.
+        loop {
+            cluster.read_barrier().await?;
+            let Some(request) = self.plan(cluster, &read(cluster).await?.0).request else { return Ok(()) };
+            if cluster.txn(request).await?.succeeded {
+                return Ok(());
+            }
+        }
+    }
 }

@@ -34,6 +34,17 @@ pub fn line_of_pin(name: &str) -> Result<String, String> {
     Ok(number("gpio").map_or_else(|| name.to_owned(), |line| format!("GPIO{line}")))
 }
 
+/// Checks the name of a device in a config file.
+pub fn plain_name(name: &str) -> Result<String, String> {
+    let name = input::bare(name);
+    if name.is_empty() || name.contains(['/', ',']) || name.chars().any(char::is_control) {
+        return Err(format!(
+            "{name:?} cannot be the name of a device: it must not be empty, or have '/' or ',' in it"
+        ));
+    }
+    Ok(name.to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

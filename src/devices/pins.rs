@@ -31,13 +31,14 @@ impl Agent {
     /// Listeners are told of all that has happened before the answer, so that a program can tell earlier edges from later ones.
     pub(super) fn pin(&mut self, now: Duration, call: PinCall) -> Result<u32, PinError> {
         let done = self.carry_out_call(now, call);
+        self.run_controller();
         self.tell_listeners();
         // What the call has switched may have changed an input at the other end of a cable.
         for _ in 0..EDGES_MAX {
             let edge = self.lines.poll(&mut Context::from_waker(Waker::noop()));
-            let Poll::Ready((name, Ok(change))) = edge else { break };
-            let effects = self.board.sense(now, &name, change);
-            self.carry_out(effects, &[]);
+            let Poll::Ready((name, change)) = edge else { break };
+            self.line_changed(now, &name, change);
+            self.run_controller();
             self.tell_listeners();
         }
         done
@@ -63,12 +64,12 @@ impl Agent {
             }),
             PinCall::Read(line) => {
                 self.make(line, |_| None)?;
-                let level = self.name_of(line).and_then(|name| self.board.level(&name));
+                let level = self.name_of(line).and_then(|name| self.controller.level(&name));
                 Ok(level.is_some_and(Level::is_on).into())
             }
             PinCall::Write(line, level) => {
                 let name = self.output(line)?;
-                self.switch(now, &name, level);
+                self.switch(now, &name, level)?;
                 self.end_pulses(now, line)
             }
             PinCall::Levels => Ok(self.levels_now()),
@@ -97,7 +98,7 @@ impl Agent {
         self.make_output(line)?;
         let name = self.name_of(line).ok_or(PinError::Missing)?;
         // The program may run on another machine.
-        if self.devices[&name].is_output() && !self.is_shut(&name) {
+        if self.devices[&name].is_output() && !self.controller.is_wires_only(&name) {
             Ok(name)
         } else {
             Err(PinError::Refused)
@@ -105,15 +106,16 @@ impl Agent {
     }
 
     /// The cluster is told once the program has paused.
-    pub(super) fn switch(&mut self, now: Duration, name: &str, level: Level) {
-        let effects = self.board.command(now, name, level);
-        self.carry_out(effects, &[]);
+    pub(super) fn switch(&mut self, now: Duration, name: &str, level: Level) -> Result<(), PinError> {
+        self.controller.write_pin(now, name, level).map_err(|_| PinError::Refused)?;
+        self.run_controller();
+        Ok(())
     }
 
     /// Makes a device of a free line, or changes one that a program has made.
     fn make(&mut self, line: u32, change: impl Fn(&Device) -> Option<Device>) -> Result<u32, PinError> {
         let name = match self.name_of(line) {
-            Some(name) if !self.claimed.contains(&name) => return Ok(0),
+            Some(name) if self.configured.contains(&name) => return Ok(0),
             Some(name) => name,
             None => format!("GPIO{line}"),
         };
@@ -124,33 +126,34 @@ impl Agent {
             None => Some(change(&plain()).unwrap_or_else(plain)),
         };
         let Some(wanted) = wanted else { return Ok(0) };
-        self.make_device(&name, wanted, &[]);
+        self.lines.release(&name);
+        self.controller.add(self.now(), &name, wanted.spec());
+        self.devices.insert(name.clone(), wanted);
+        self.run_controller();
         if !self.lines.has(&name) {
             // Another program has it, or there is no such line.
-            self.lines.release(&name);
-            self.board.remove(&name);
+            self.controller.remove(&name);
             self.devices.remove(&name);
-            self.claimed.remove(&name);
             let lines = self.lines.hardware.lines().unwrap_or_default();
             let is_there = lines.iter().any(|one| one.name == name);
             return Err(if is_there { PinError::Refused } else { PinError::Missing });
         }
-        self.list_lines();
         Ok(0)
     }
 
     /// Tells programs of changes. Those that do not keep up miss the oldest.
     pub(super) fn tell_listeners(&mut self) {
-        let levels = if self.listeners.is_empty() { self.levels } else { self.levels_now() };
-        if levels != self.levels {
-            self.levels = levels;
-            self.listeners.retain(|listener| listener.force_send(levels).is_ok());
+        let levels = if self.pins.listeners.is_empty() { self.pins.levels } else { self.levels_now() };
+        if levels != self.pins.levels {
+            self.pins.levels = levels;
+            self.pins.listeners.retain(|listener| listener.force_send(levels).is_ok());
         }
     }
 
     fn levels_now(&self) -> Levels {
         let number = |device: &Device| device.line.strip_prefix("GPIO")?.parse::<u32>().ok();
-        let on = self.devices.iter().filter(|(name, _)| self.board.level(name).is_some_and(Level::is_on));
+        let on =
+            self.devices.iter().filter(|(name, _)| self.controller.level(name).is_some_and(Level::is_on));
         let bits = on.filter_map(|(_, device)| number(device)).filter(|line| *line < LINES);
         bits.fold(0, |levels, line| levels | 1 << line)
     }

@@ -10,7 +10,7 @@ use super::{
     handle::PinError,
     settings::{Device, Kind, Pwm},
 };
-use crate::device::Level;
+use crate::device::{Level, controller::Levels};
 
 /// pigpio's frequency, in hertz, of lines for which programs have set none.
 const FREQUENCY: u32 = 800;
@@ -42,7 +42,7 @@ fn period(hertz: u32) -> Duration {
 
 impl Agent {
     fn usage(&self, line: u32) -> Usage {
-        self.usages.get(&line).copied().unwrap_or_default()
+        self.pins.usages.get(&line).copied().unwrap_or_default()
     }
 
     /// The channel of a line that is used in this way. Each simulated line has one. `None`: the line is only off or on.
@@ -141,8 +141,8 @@ impl Agent {
 
     /// A simulated line has levels between off and on as long as a program uses its pulses.
     fn show_levels(&mut self, name: &str, has_levels: bool) {
-        if self.lines.levels(name) == Some(false) && self.lines.is_simulated() {
-            self.board.set_levels(name, has_levels, !has_levels);
+        if self.lines.has_levels(name) == Some(false) && self.lines.is_simulated() {
+            self.controller.set_levels(name, if has_levels { Levels::Dimmable } else { Levels::OnOff });
         }
     }
 
@@ -150,7 +150,7 @@ impl Agent {
     fn pulses(&self, line: u32, pulses: Pulses) -> Result<(Usage, Level), PinError> {
         let usage = self.usage(line);
         let name = self.name_of(line).filter(|name| self.devices[name].is_output() && usage.pulses == pulses);
-        let level = name.and_then(|name| self.board.level(&name)).ok_or(PinError::NoPulses)?;
+        let level = name.and_then(|name| self.controller.level(&name)).ok_or(PinError::NoPulses)?;
         Ok((usage, level))
     }
 
@@ -158,7 +158,7 @@ impl Agent {
         let name = self.output(line)?;
         self.show_levels(&name, true);
         // The level comes before the period: a servo rests while its pulse is too short, and would turn if it were too long.
-        self.switch(now, &name, level);
+        self.switch(now, &name, level)?;
         self.set_usage(now, line, usage)
     }
 
@@ -166,23 +166,25 @@ impl Agent {
     fn set_usage(&mut self, now: Duration, line: u32, usage: Usage) -> Result<u32, PinError> {
         let before = self.usage(line);
         let channels = (self.channel(line, before), self.channel(line, usage));
-        self.usages.insert(line, usage);
+        self.pins.usages.insert(line, usage);
         let (Some(name), (Some(old), Some(new))) = (self.name_of(line), channels) else { return Ok(0) };
         let device = self.devices[&name].clone();
         if !matches!(device.kind, Kind::Pwm(_)) || old.period == new.period {
             return Ok(0);
         }
         let with = |pwm| Device { kind: Kind::Pwm(pwm), ..device.clone() };
-        let level = self.board.outputs.level(&name).unwrap_or_default();
+        let level = self.controller.level(&name).unwrap_or_default();
         self.lines.release(&name);
-        let mut taken = self.lines.output(now, &name, &with(new), level);
+        let mut taken = self.lines.drive(&name, &with(new), level);
         let is_refused = taken.is_err();
         if let Err(error) = &taken {
             log::warn!("device {name} keeps its frequency: {error}");
-            self.usages.insert(line, before);
-            taken = self.lines.output(now, &name, &with(old), level);
+            self.pins.usages.insert(line, before);
+            taken = self.lines.drive(&name, &with(old), level);
         }
-        self.board.drove(now, &name, level, taken);
+        if let Err(error) = taken {
+            self.controller.lost(now, &name, error);
+        }
         if is_refused { Err(PinError::Refused) } else { Ok(0) }
     }
 }

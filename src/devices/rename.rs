@@ -20,10 +20,12 @@ use super::{
     facts,
     places::{Place, place, places},
     settings::Device,
-    writing::{delete, put},
 };
 use crate::{
-    device::{BoardList, DEVICES, DeviceName, Listed, Part},
+    device::{
+        BoardList, DEVICES, DeviceName, Listed, Part,
+        txn::{delete, put},
+    },
     store::RevRecord,
     types::{
         Bytes, Compare, CompareResult, CompareValue, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest,
@@ -62,15 +64,6 @@ pub(super) struct Renaming {
     pub(super) renamed: Vec<String>,
     /// A sentence for each name that keeps its keys because it cannot be told to which device they belong.
     pub(super) undecided: Vec<String>,
-}
-
-impl Renaming {
-    /// The rows of this board.
-    pub(super) fn own_rows(&self, board: &str) -> Vec<RevRecord> {
-        let (list, below) = (list_key(board), below(board));
-        let is_own = |row: &&RevRecord| row.key == list || row.key.starts_with(below.as_bytes());
-        self.rows.iter().filter(is_own).cloned().collect()
-    }
 }
 
 /// `rows` are all below `devices/`.
@@ -256,6 +249,8 @@ impl<'a> Moves<'a> {
         match part {
             Part::Wire(input) => Some(now.key(&Part::Wire(self.now(&input, changed)))),
             Part::Label => Some(now.key(&part)),
+            // The board restores a renamed output from `set`, or from its own files.
+            Part::Saved => (now == device).then(|| row.key.clone()),
             // The others say what `set` is.
             Part::Set | Part::Reason | Part::Asked | Part::Info => match commanded.get(&now) {
                 Some((_, newest)) => (*newest == device).then(|| now.key(&part)),
@@ -306,8 +301,12 @@ impl<'a> Moves<'a> {
                 }
                 Part::Set => {
                     // With a reason of the same revision, the board takes `set` for its own: it has begun with that command already.
-                    if row.rev.main <= self.start.revision {
-                        let reason = after.get(&device.key(&Part::Reason)).map(|row| row.value.clone());
+                    // After a crash, its store may have lacked a command that it had executed. That one has been acknowledged.
+                    let reason = after.get(&device.key(&Part::Reason));
+                    if row.rev.main <= self.start.revision
+                        || reason.is_some_and(|reason| reason.rev.main >= row.rev.main)
+                    {
+                        let reason = reason.map(|row| row.value.clone());
                         puts.insert(device.key(&Part::Reason), reason.unwrap_or_else(|| b"a client".into()));
                     }
                     puts.insert(key.clone(), row.value.clone());

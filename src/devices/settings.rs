@@ -2,7 +2,16 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-use crate::{device::Rules, programs::Program};
+use crate::{
+    device::{
+        Bias, Rules,
+        controller::{Levels, Role, SensorSpec, Spec},
+    },
+    programs::Program,
+};
+
+/// How long reading a sensor's file may take. A 1-Wire bus needs almost a second for each thermometer.
+pub(super) const FILE_TIME_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -85,15 +94,6 @@ pub enum Source {
 impl Eq for Sensor {}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Bias {
-    #[default]
-    AsIs,
-    None,
-    PullUp,
-    PullDown,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Drive {
     #[default]
     PushPull,
@@ -106,6 +106,34 @@ impl Device {
     pub fn plain(line: &str, kind: Kind) -> Device {
         let (bias, rules) = (Bias::AsIs, Rules::default());
         Device { line: line.to_owned(), is_active_low: false, bias, rules, kind }
+    }
+
+    /// A free line as an input with this bias, or else as an output.
+    pub(super) fn free_line(line: &str, input: Option<Bias>) -> Device {
+        match input {
+            Some(bias) => Device { bias, ..Device::plain(line, Kind::Input(Duration::ZERO)) },
+            None => Device::plain(line, Kind::Output(Drive::default())),
+        }
+    }
+
+    pub(super) fn spec(&self) -> Spec {
+        let output = |is_program| Role::Output { rules: self.rules.clone(), is_program };
+        let (role, levels) = match &self.kind {
+            Kind::Input(_) => (Role::Input(self.bias), Levels::OnOff),
+            Kind::Output(_) => (output(false), Levels::OnOff),
+            Kind::Led(_) => (output(false), Levels::Unknown),
+            Kind::Pwm(_) => (output(false), Levels::Dimmable),
+            Kind::Command(_) => (output(true), Levels::Unknown),
+            Kind::Sensor(Sensor { source, unit, interval, change, .. }) => {
+                let (is_program, time_limit) = match source {
+                    Source::File(_) => (false, FILE_TIME_LIMIT),
+                    Source::Program(program) => (true, program.time_limit),
+                };
+                let (unit, interval, change) = (unit.clone(), *interval, *change);
+                (Role::Sensor(SensorSpec { unit, interval, time_limit, change, is_program }), Levels::Unknown)
+            }
+        };
+        Spec { line: self.line.clone(), role, levels }
     }
 
     pub fn is_output(&self) -> bool {

@@ -22,7 +22,7 @@ use smol::channel::Receiver;
 use super::{facts, handle::Handle, past::Past};
 use crate::{
     device::{Changed, DEVICES, House},
-    member::{Member, WatchNews, WatchStream, changes_in},
+    member::{Cluster, WatchNews, WatchStream, changes_in},
     signal::Signal,
     store::RevRecord,
     types::{Error, KeyRange, LeaseId, NodeId},
@@ -39,7 +39,7 @@ const BARRIER: Duration = Duration::from_secs(2);
 pub struct View(pub(super) Rc<Shared>);
 
 pub(super) struct Shared {
-    member: Member,
+    cluster: Cluster,
     own: Option<Handle>,
     past: Past,
     /// `None`: it has not been read yet, or nothing follows it.
@@ -68,14 +68,14 @@ enum Event {
 
 impl View {
     /// `own`: the agent of this board's devices, if it has any.
-    pub fn new(member: Member, own: Option<Handle>, past: Past) -> View {
+    pub fn new(cluster: Cluster, own: Option<Handle>, past: Past) -> View {
         let (house, followers) = Default::default();
         let command_lease = Cell::new(None);
-        View(Rc::new(Shared { member, own, past, house, followers, wake: Signal::new(), command_lease }))
+        View(Rc::new(Shared { cluster, own, past, house, followers, wake: Signal::new(), command_lease }))
     }
 
-    pub fn member(&self) -> &Member {
-        &self.0.member
+    pub fn cluster(&self) -> &Cluster {
+        &self.0.cluster
     }
 
     pub fn own(&self) -> Option<&Handle> {
@@ -89,38 +89,39 @@ impl View {
 
     /// The devices as this server has heard of them.
     pub async fn look(&self) -> Result<House, Error> {
-        self.read_here(self.0.member.has_leader()).await
+        self.read_here(self.0.cluster.has_leader()).await
     }
 
     /// The devices as they are now: every change that was acknowledged before is in it, unless this server is cut off from the
     /// cluster. Then the devices of its own board still are as they are, and the others as they were.
     pub async fn read(&self) -> Result<House, Error> {
-        let member = &self.0.member;
+        let cluster = &self.0.cluster;
         let late = async {
             Timer::after(BARRIER).await;
             false
         };
-        let is_newest = member.has_leader() && or(async { member.read_barrier().await.is_ok() }, late).await;
+        let is_newest =
+            cluster.has_leader() && or(async { cluster.read_barrier().await.is_ok() }, late).await;
         self.read_here(is_newest).await
     }
 
     async fn read_here(&self, is_led: bool) -> Result<House, Error> {
-        let (rows, _) = self.0.member.read_here(KeyRange::prefix(DEVICES.as_bytes())).await?;
+        let (rows, _) = self.0.cluster.read_here(KeyRange::prefix(DEVICES.as_bytes())).await?;
         let known = self.0.house.borrow().clone();
         Ok(self.house_of(rows, known, is_led).await)
     }
 
     /// What the keys and the agent of this board say. `known`: what followers have seen, also of boards that are away since.
     async fn house_of(&self, rows: Vec<RevRecord>, known: Option<House>, is_led: bool) -> House {
-        let Shared { member, own, .. } = &*self.0;
-        let new = || House::new(own.as_ref().map(|_| member.name()).as_deref());
+        let Shared { cluster, own, .. } = &*self.0;
+        let new = || House::new(own.as_ref().map(|_| cluster.name()).as_deref());
         let mut house = known.map_or_else(new, House::begin_anew);
         rows.iter().for_each(|row| facts::hear(&mut house, row));
         drop(rows);
         if let Some(own) = own {
             house.own_reports(own.reports().await);
         }
-        house.set_members(members(&member.named_members()));
+        house.set_members(members(&cluster.named_members()));
         house.cut_off(!is_led);
         house
     }
@@ -162,23 +163,23 @@ impl View {
 
     /// Returns once the last follower has gone, or once all keys have to be read again.
     async fn serve(&self) -> Result<(), Error> {
-        let Shared { member, own, house, wake, .. } = &*self.0;
-        member.replayed().await;
+        let Shared { cluster, own, house, wake, .. } = &*self.0;
+        cluster.replayed().await;
         let changes = match own {
             Some(own) => Some(own.changes().await),
             None => None,
         };
-        let (rows, mut stream) = member.follow(KeyRange::prefix(DEVICES.as_bytes())).await?;
-        let mut is_led = member.has_leader();
+        let (rows, mut stream) = cluster.follow(KeyRange::prefix(DEVICES.as_bytes())).await?;
+        let mut is_led = cluster.has_leader();
         let known = house.borrow_mut().take();
         let mut read = self.house_of(rows, known, is_led).await;
-        let mut known_members = member.named_members();
+        let mut known_members = cluster.named_members();
         read.take_changed();
         let all = everything(&read);
         *house.borrow_mut() = Some(read);
         self.tell(&all);
         loop {
-            let event = next(member, (is_led, &known_members), &mut stream, changes.as_ref(), wake).await;
+            let event = next(cluster, (is_led, &known_members), &mut stream, changes.as_ref(), wake).await;
             let reports = match (&event, own) {
                 (Event::Own, Some(own)) => own.reports().await,
                 _ => BTreeMap::new(),
@@ -196,7 +197,7 @@ impl View {
                     return Ok(());
                 }
                 Event::Others => {
-                    (is_led, known_members) = (member.has_leader(), member.named_members());
+                    (is_led, known_members) = (cluster.has_leader(), cluster.named_members());
                     known.cut_off(!is_led);
                     known.set_members(members(&known_members));
                 }
@@ -230,7 +231,7 @@ fn members(members: &BTreeMap<NodeId, String>) -> BTreeMap<String, String> {
 }
 
 async fn next(
-    member: &Member,
+    cluster: &Cluster,
     (is_led, members): (bool, &BTreeMap<NodeId, String>),
     stream: &mut WatchStream,
     own: Option<&Receiver<()>>,
@@ -244,10 +245,10 @@ async fn next(
         }
     };
     let leader = async {
-        member.leader_change(is_led, None).await;
+        cluster.leader_change(is_led).await;
     };
     let others = async {
-        or(leader, or(member.members_change(members), wake.raised())).await;
+        or(leader, or(cluster.members_change(members), wake.raised())).await;
         Event::Others
     };
     or(keys, or(own, others)).await

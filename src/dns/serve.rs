@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     input::Url,
-    member::{Member, address_outward},
+    member::{Cluster, address_outward},
     services::{Catalogue, Found, label},
     types::Error,
 };
@@ -58,14 +58,19 @@ pub fn bind(address: SocketAddr) -> Result<Dns, String> {
 }
 
 struct Server {
-    member: Member,
+    cluster: Cluster,
     catalogue: Rc<Catalogue>,
     executor: Rc<LocalExecutor<'static>>,
 }
 
 /// Answers until it is dropped.
-pub async fn serve(dns: Dns, member: Member, catalogue: Rc<Catalogue>, executor: Rc<LocalExecutor<'static>>) {
-    let server = Rc::new(Server { member, catalogue, executor });
+pub async fn serve(
+    dns: Dns,
+    cluster: Cluster,
+    catalogue: Rc<Catalogue>,
+    executor: Rc<LocalExecutor<'static>>,
+) {
+    let server = Rc::new(Server { cluster, catalogue, executor });
     zip(serve_udp(&server, Rc::new(dns.udp)), serve_tcp(&server, &dns.tcp)).await;
 }
 
@@ -78,7 +83,7 @@ async fn serve_udp(server: &Rc<Server>, socket: Rc<Async<UdpSocket>>) {
             continue;
         };
         // With a leader every answer is there at once.
-        if server.member.has_leader() {
+        if server.cluster.has_leader() {
             let answer = server.answer(&buffer[..length], false).await;
             send(&socket, &answer, from).await;
         } else if Rc::strong_count(&waiting) <= WAITING_MAX {
@@ -178,14 +183,14 @@ impl Server {
 
     /// The addresses at which the other members find a board.
     async fn board(&self, name: &str) -> Result<Records, Error> {
-        let members = self.member.members(false).await?;
-        let mut known = members.iter().filter(|member| label(&member.name) == name).peekable();
+        let members = self.cluster.peer_urls().await?;
+        let mut known = members.iter().filter(|(member, _)| label(member) == name).peekable();
         let exists = known.peek().is_some();
-        let urls = known.flat_map(|member| &member.peer_urls);
+        let urls = known.flat_map(|(_, urls)| urls);
         let mut addresses: Vec<IpAddr> =
             urls.filter_map(|url| Url::parse(url).ok()?.host.parse().ok()).collect();
         addresses.retain(|address| !address.is_loopback() && !address.is_unspecified());
-        if addresses.is_empty() && label(&self.member.name()) == name {
+        if addresses.is_empty() && label(&self.cluster.name()) == name {
             addresses.extend(address_outward());
         }
         Ok(Records { exists, instances: Vec::new(), addresses })

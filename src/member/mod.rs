@@ -30,6 +30,7 @@
 
 mod access;
 mod board;
+mod cluster;
 mod engine;
 mod joining;
 mod requests;
@@ -60,6 +61,7 @@ pub use self::{
         },
         secret::draw,
     },
+    cluster::{Cluster, Committed},
     engine::{
         client_urls::client_urls,
         core::PULSE_EVERY,

@@ -7,17 +7,23 @@
 //! in the same order.
 //!
 //! The cluster's id would not do: like etcd's, it depends on the URLs and the token alone, so boards with default settings share it.
+//!
+//! A copied SD card has the same mark. So the key `mqtt/origin/<member>` records the name and hardware of each publishing board. If both
+//! have changed, the data is a copy and gets a new mark. A renamed board, or a card in a replacement board, keeps the mark.
 
 use std::time::{Duration, Instant};
 
 use super::{publication::Message, session::Session, topics::Topics};
 use crate::{
-    member::Member,
-    types::{Command, Compare, CompareResult, CompareValue, Error, KeyRange, PutRequest, TxnOp, TxnRequest},
+    device::txn::{if_unchanged, put},
+    member::{Cluster, Hardware},
+    types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest},
 };
 
 /// Holds the mark and the prefix, with a blank between them.
 const KEY: &str = "mqtt/cluster";
+
+const ORIGIN: &str = "mqtt/origin/";
 
 const PREFIX: &str = "solder";
 
@@ -26,36 +32,55 @@ const SETTLE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
-    mark: String,
+    pub(super) mark: String,
     pub(super) prefix: String,
 }
 
 impl Claim {
-    /// What the cluster has in its store. The first time, this takes a majority.
-    pub(super) async fn of_cluster(member: &Member) -> Result<Claim, Error> {
+    pub(super) fn new() -> Claim {
+        Claim { mark: format!("{:016x}", fastrand::u64(..)), prefix: PREFIX.to_owned() }
+    }
+
+    /// Reads the claim from the store. The first time, this needs a quorum.
+    pub(super) async fn of_cluster(cluster: &Cluster) -> Result<Claim, Error> {
+        let origin_key = Bytes::from(&*format!("{ORIGIN}{}", cluster.id()));
+        let hardware: String = Hardware::here().mark(0).iter().map(|byte| format!("{byte:02x}")).collect();
+        let origin = format!("{hardware} {}", cluster.name());
         loop {
-            let (rows, _) = member.read_here(KeyRange::single(KEY.as_bytes())).await?;
-            if let Some(claim) = rows.first().and_then(|row| Claim::parse(&row.value)) {
-                return Ok(claim);
+            let (rows, _) = cluster.read_here(KeyRange::single(KEY.as_bytes())).await?;
+            let (origins, _) = cluster.read_here(KeyRange::single(origin_key.clone())).await?;
+            let known = origins.first().map(|row| String::from_utf8_lossy(&row.value).into_owned());
+            let parts = known.as_ref().and_then(|known| known.split_once(' '));
+            let is_copy = parts.is_some_and(|(was_hardware, was_name)| {
+                was_hardware != hardware && was_name != cluster.name()
+            });
+            let claim = rows.first().and_then(|row| Claim::parse(&row.value)).filter(|_| !is_copy);
+            let mut writes = vec![put(origin_key.clone(), &*origin, LeaseId::NONE)];
+            match claim {
+                Some(claim) if known.as_ref() == Some(&origin) || !cluster.has_leader() => return Ok(claim),
+                Some(_) => {}
+                None => writes.push(Claim::new().put()),
             }
-            let mark = format!("{:016x}", fastrand::u64(..));
-            // Another board may have written one, which this one has not seen.
-            let revision = rows.first().map_or(crate::types::Revision(0), |row| row.rev.main);
-            let range = KeyRange::single(KEY.as_bytes());
-            let compare = Compare { range, result: CompareResult::Equal, value: CompareValue::Mod(revision) };
-            let success = vec![TxnOp::Put(Claim { mark, prefix: PREFIX.to_owned() }.put())];
-            let request = TxnRequest { compare: vec![compare], success, failure: Vec::new() };
-            member.propose(Command::Txn(request)).await?;
+            // Another board may have written a claim that this board has not seen yet.
+            let revision = rows.first().map_or(Revision(0), |row| row.rev.main);
+            if cluster.txn(if_unchanged(KEY.into(), revision, writes)).await?.succeeded && is_copy {
+                log::warn!(
+                    "MQTT: this board has a copy of another board's data, so it takes a new identity at the broker"
+                );
+            }
         }
     }
 
-    pub(super) async fn keep(&self, member: &Member) -> Result<(), Error> {
-        member.propose(Command::Put(self.put())).await.map(drop)
+    pub(super) async fn keep(&self, cluster: &Cluster) -> Result<(), Error> {
+        cluster.txn(TxnRequest { success: vec![self.put()], ..TxnRequest::default() }).await.map(drop)
     }
 
-    fn put(&self) -> PutRequest {
-        let value = format!("{} {}", self.mark, self.prefix);
-        PutRequest { key: KEY.as_bytes().into(), value: value.into_bytes().into(), ..PutRequest::default() }
+    fn text(&self) -> String {
+        format!("{} {}", self.mark, self.prefix)
+    }
+
+    fn put(&self) -> TxnOp {
+        put(KEY.into(), &*self.text(), LeaseId::NONE)
     }
 
     /// `None`: another program has written there.
@@ -107,7 +132,7 @@ mod tests {
         let mut seen = Vec::new();
         for _ in 0..5 {
             seen.push(claim.prefix.clone());
-            assert_eq!(Claim::parse(&claim.put().value), Some(claim.clone()));
+            assert_eq!(Claim::parse(claim.text().as_bytes()), Some(claim.clone()));
             claim = claim.next();
         }
         assert_eq!(seen, ["solder", "solder-1a2b", "solder-1a2b3c4d", "solder-1a2b3c4d5e6f7081", "solder"]);

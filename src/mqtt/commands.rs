@@ -7,7 +7,7 @@ use futures_lite::future::or;
 use smol::{LocalExecutor, Task, lock::Semaphore};
 
 use crate::{
-    device::{DeviceName, Level},
+    device::{Action, DeviceName},
     devices::{Client, Command, Failure, View, When},
 };
 
@@ -35,7 +35,7 @@ impl Commands {
         Commands { view, executor, tasks: BTreeMap::new(), places: Rc::new(Semaphore::new(RUNNING_MAX)) }
     }
 
-    pub(super) fn begin(&mut self, device: DeviceName, level: Level) {
+    pub(super) fn begin(&mut self, device: DeviceName, action: Action) {
         self.tasks.retain(|_, task| !task.is_finished());
         // The newest command for a device counts, so the one before ends here.
         drop(self.tasks.remove(&device));
@@ -54,12 +54,12 @@ impl Commands {
                 return log::warn!("a command by MQTT for {name} was not carried out: others took too long");
             };
             let client = Client { name: CLIENT.to_owned(), is_here: false };
-            if let Err(failure) = view.command(&name, &Command::Level(level), &client, When::Now).await {
+            if let Err(failure) = view.command(&name, &Command::Act(action), &client, When::Now).await {
                 let why = match failure {
-                    Failure::Device(why) | Failure::Away(why) => why,
+                    Failure::Device(why) | Failure::Away(why) | Failure::Unknown(why) => why,
                     Failure::Cluster(error) => error.to_string(),
                 };
-                log::warn!("a command by MQTT for {name} was not carried out: {why}");
+                log::warn!("a command by MQTT for {name} did not succeed: {why}");
             }
         });
         self.tasks.insert(device, task);

@@ -21,6 +21,7 @@ pub(super) const CONFIGS: &str = "homeassistant/device/+/config";
 pub(super) struct Shape {
     kind: Kind,
     pub(super) dims: bool,
+    is_momentary: bool,
     unit: String,
     /// What people call it. Empty: as in the settings.
     name: String,
@@ -37,12 +38,13 @@ pub(super) struct Announced {
 impl Shape {
     pub(super) fn of(state: &State) -> Shape {
         let name = state.label.as_ref().map(|label| label.name.clone()).unwrap_or_default();
-        let dims = state.dims && state.kind == Kind::Output;
-        Shape { kind: state.kind, dims, unit: state.unit.clone(), name }
+        let dims = state.dims && state.kind == Kind::Output && !state.momentary;
+        Shape { kind: state.kind, dims, is_momentary: state.momentary, unit: state.unit.clone(), name }
     }
 
     fn platform(&self) -> &'static str {
         match self.kind {
+            Kind::Output if self.is_momentary => "button",
             Kind::Output => "switch",
             Kind::Input => "binary_sensor",
             Kind::Sensor => "sensor",
@@ -111,6 +113,9 @@ fn component(topics: &Topics, entity: &Entity, shape: &Shape) -> Value {
             "min": 0, "max": 100, "unit_of_measurement": "%",
             "command_topic": of(Part::Set), "command_template": "{{ value }}%",
         }),
+        Kind::Output if shape.is_momentary => {
+            json!({"command_topic": of(Part::Set), "payload_press": "pulse"})
+        }
         Kind::Output => json!({
             "command_topic": of(Part::Set), "value_template": known,
             "payload_on": "on", "payload_off": "off", "state_on": "on", "state_off": "off",
@@ -121,6 +126,7 @@ fn component(topics: &Topics, entity: &Entity, shape: &Shape) -> Value {
     };
     if let (Value::Object(component), Value::Object(more)) = (&mut component, more) {
         component.extend(more);
+        component.retain(|key, _| !(shape.is_momentary && key == "state_topic"));
     }
     component
 }
@@ -160,8 +166,9 @@ pub(super) fn read(ids: &mut Identifiers, topic: &str, text: &[u8]) -> Option<An
     let components = config["components"].as_object()?;
     let platforms = platforms(components);
     for (key, component) in components {
-        let state = component["state_topic"].as_str().and_then(|topic| ids.topics.read(topic));
-        if let Some(Topic::Device(device, part @ (Part::State | Part::Level))) = state
+        let state = component["state_topic"].as_str().or(component["command_topic"].as_str());
+        let state = state.and_then(|topic| ids.topics.read(topic));
+        if let Some(Topic::Device(device, part @ (Part::State | Part::Level | Part::Set))) = state
             && device.board == board
             && ids.board(&board) == id
         {

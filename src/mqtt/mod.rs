@@ -7,13 +7,14 @@
 //! ```
 //!
 //! What the broker keeps outlives boards, devices and the board that publishes. So each session first reads that and corrects it, see
-//! `publication`. Two boards may publish at the same time, for example while the setting moves from one to the other.
+//! `publication`. If several boards have the same broker, `election` chooses one of them.
 //!
 //! `topics` has the table of topics. `claim` says what happens if other clusters use the same broker.
 
 mod claim;
 mod commands;
 mod discovery;
+mod election;
 mod identifiers;
 mod publication;
 mod publisher;
@@ -93,12 +94,12 @@ pub async fn publish(view: View, broker: Broker, executor: Rc<LocalExecutor<'sta
         if begin.elapsed() > RETRY_MAX {
             trouble = Trouble::new();
         }
-        if let Err(error) = ended
-            && trouble.reminder.is_due(error.clone(), trouble.since.elapsed())
-        {
+        let Err(error) = ended else { continue };
+        if trouble.reminder.is_due(error.clone(), trouble.since.elapsed()) {
             log::warn!("devices are not published at {broker:?} now: {error}");
         }
-        Timer::after(trouble.pause).await;
+        // Two boards that take over at the same moment must not do so again.
+        Timer::after(trouble.pause.mul_f64(0.75 + fastrand::f64() / 2.0)).await;
         trouble.pause = (2 * trouble.pause).min(RETRY_MAX);
     }
 }

@@ -453,8 +453,14 @@ mod tests {
             let direction = if kind == "sensor" { "input" } else { kind }.to_owned();
             let (kind, dims) = (kind.replace("input", "").replace("output", ""), state.contains('%'));
             let (line, unit) = (format!("line{at}"), if kind.is_empty() { "" } else { "°C" }.to_owned());
-            let listed =
-                Listed { line: line.clone(), direction: direction.clone(), kind: kind.clone(), dims, unit };
+            let listed = Listed {
+                line: line.clone(),
+                direction: direction.clone(),
+                kind: kind.clone(),
+                dims,
+                unit,
+                momentary: false,
+            };
             let error = if state == UNKNOWN { "it is broken".to_owned() } else { String::new() };
             let (state, unit) = (state.to_owned(), listed.unit.clone());
             let report = Report { state, direction, kind, dims, line, error, unit, ..Report::default() };

@@ -11,14 +11,15 @@ use super::{
     claim::Claim,
     commands::Commands,
     discovery::CONFIGS,
+    election::{self, Verdict},
     publication::{Message, OFFLINE, ONLINE, Publication},
-    session::{Input, LOGIN_REFUSED, Received, Session},
+    session::{Input, LOGIN_REFUSED, Received, Responder, Session},
     topics::{Part, Topic, Topics},
 };
 use crate::{
-    device::{Changed, DeviceName},
-    devices::{Follower, View, level},
-    member::Member,
+    device::{Action, Changed, DeviceName},
+    devices::{Follower, View},
+    member::Cluster,
 };
 
 /// How long a session waits for the majority before it takes this server for cut off.
@@ -33,6 +34,9 @@ const BIRTH: &str = "homeassistant/status";
 /// Commands that are kept while retained messages are read.
 const COMMANDS_MAX: usize = 256;
 
+/// A command that may be older than this is dropped. It includes the two seconds between pings.
+const COMMAND_AGE_MAX: Duration = Duration::from_secs(5);
+
 /// The pause after the majority was asked in vain.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -41,8 +45,6 @@ pub(super) struct Publisher {
     broker: Broker,
     /// The user and password that the broker has accepted, as a place in `Broker::logins`.
     login: usize,
-    /// Brokers end the session of a client if another comes with the same id.
-    client: String,
     follower: Follower,
     commands: Commands,
     publication: Publication,
@@ -70,8 +72,6 @@ impl Publisher {
         Publisher {
             broker,
             login: 0,
-            // Brokers need not accept more than 23 characters.
-            client: format!("solder-{:016x}", fastrand::u64(..)),
             follower: view.follow(),
             commands: Commands::new(view.clone(), executor),
             publication: Publication::new(Topics::new("")),
@@ -81,14 +81,13 @@ impl Publisher {
 
     /// Publishes until the connection ends. `Ok`: the next one uses other topics.
     pub(super) async fn serve(&mut self) -> Result<(), String> {
-        let member = self.view.member().clone();
-        let claim = Claim::of_cluster(&member).await.map_err(|error| error.to_string())?;
+        let cluster = self.view.cluster().clone();
+        let claim = Claim::of_cluster(&cluster).await.map_err(|error| error.to_string())?;
         let topics = Topics::new(&claim.prefix);
         if *self.publication.topics() != topics {
             self.publication = Publication::new(topics.clone());
         }
-        let mut session = self.connect(&topics).await?;
-        log::info!("devices are published at {:?}, below {}/", self.broker, claim.prefix);
+        let mut session = self.connect(&client_id(&format!("{:016x}", fastrand::u64(..))), None).await?;
         if !claim.establish(&mut session, &topics).await? {
             let next = claim.next();
             log::warn!(
@@ -98,10 +97,27 @@ impl Publisher {
                 topics.cluster(),
                 next.prefix
             );
-            next.keep(&member).await.map_err(|error| error.to_string())?;
+            next.keep(&cluster).await.map_err(|error| error.to_string())?;
             return session.close().await;
         }
-        session.subscribe(&[topics.bridge(), topics.commands(), BIRTH.to_owned()]).await?;
+        let verdict = election::stand_by(&mut session, &cluster, &topics).await?;
+        session.close().await?;
+        // Another board may have changed the claim while this one stood by.
+        if Claim::of_cluster(&cluster).await.map_err(|error| error.to_string())? != claim {
+            return Ok(());
+        }
+        if let Verdict::Copy(board) = verdict {
+            log::warn!(
+                "MQTT: {board:?} publishes with a copy of this board's data. This board takes a new identity at the broker"
+            );
+            return Claim::new().keep(&cluster).await.map_err(|error| error.to_string());
+        }
+        let mut session = self.connect(&client_id(&claim.mark), Some(&topics.bridge())).await?;
+        let (own, own_topics) = (cluster.clone(), topics.clone());
+        let reply = Box::new(move || election::reply(&own, &own_topics));
+        session.respond(Responder { topic: topics.publisher_query(), reply }).await?;
+        log::info!("devices are published at {:?}, below {}/", self.broker, claim.prefix);
+        session.subscribe(&[topics.cluster(), topics.bridge(), topics.commands(), BIRTH.to_owned()]).await?;
         loop {
             self.read(&mut session, &claim).await?;
             let late = async {
@@ -109,7 +125,7 @@ impl Publisher {
                 false
             };
             let has_majority = async {
-                majority(&member).await;
+                majority(&cluster).await;
                 true
             };
             let is_certain = or(has_majority, late).await;
@@ -120,16 +136,15 @@ impl Publisher {
         }
     }
 
-    async fn connect(&mut self, topics: &Topics) -> Result<Session, String> {
+    async fn connect(&mut self, client: &str, will: Option<&str>) -> Result<Session, String> {
         let logins = self.broker.logins();
         for _ in 0..logins.len().max(1) {
             let login = logins.get(self.login);
-            let will = topics.bridge();
             let late = async {
                 Timer::after(CONNECT).await;
                 Err("no answer in 10 s".to_owned())
             };
-            match or(Session::open(&self.broker, login, &self.client, &will), late).await {
+            match or(Session::open(&self.broker, login, client, will), late).await {
                 Err(error) if error == LOGIN_REFUSED => self.login = (self.login + 1) % logins.len().max(1),
                 opened => return opened,
             }
@@ -170,8 +185,9 @@ impl Publisher {
         claim: &Claim,
         is_certain: bool,
     ) -> Result<(), String> {
-        let member = self.view.member().clone();
-        let mut majority = pin!(async { if is_certain { pending().await } else { majority(&member).await } });
+        let cluster = self.view.cluster().clone();
+        let mut majority =
+            pin!(async { if is_certain { pending().await } else { majority(&cluster).await } });
         loop {
             let changed = async { Ok(Event::Changed(self.follower.changed().await)) };
             let input = async { session.input().await.map(Event::Input) };
@@ -205,7 +221,7 @@ impl Publisher {
     }
 
     fn hear(&mut self, claim: &Claim, received: &Received) -> Result<Next, String> {
-        let Received { topic, text, is_retained } = received;
+        let Received { topic, text, is_retained, not_before } = received;
         let topics = self.publication.topics();
         if *topic == topics.cluster() && claim.is_foreign(text) {
             return Err(format!("another cluster has begun to publish below {}/", claim.prefix));
@@ -217,7 +233,7 @@ impl Publisher {
             Some(Topic::Device(device, Part::Set)) => {
                 // A retained command is from another time.
                 if !is_retained {
-                    self.command(device, text);
+                    self.command(device, text, not_before.elapsed());
                 }
                 Next::Nothing
             }
@@ -230,12 +246,23 @@ impl Publisher {
         })
     }
 
-    fn command(&mut self, device: DeviceName, text: &[u8]) {
-        match level(&String::from_utf8_lossy(text)) {
-            Ok(level) => self.commands.begin(device, level),
+    fn command(&mut self, device: DeviceName, text: &[u8], age_max: Duration) {
+        match Action::parse(&String::from_utf8_lossy(text)) {
+            Ok(_) if age_max > COMMAND_AGE_MAX => {
+                log::warn!(
+                    "dropping an MQTT command for {device}: the connection to the broker stalled for {} s",
+                    age_max.as_secs()
+                );
+            }
+            Ok(action) => self.commands.begin(device, action),
             Err(error) => log::warn!("a command by MQTT for {device} is ignored: {error}"),
         }
     }
+}
+
+/// Brokers need not accept more than 23 characters.
+fn client_id(mark: &str) -> String {
+    format!("solder-{mark}")
 }
 
 fn online(topics: &Topics) -> Message {
@@ -243,8 +270,8 @@ fn online(topics: &Topics) -> Message {
 }
 
 /// Waits until this server has heard everything that the cluster knows.
-async fn majority(member: &Member) {
-    while !member.has_leader() || member.read_barrier().await.is_err() {
+async fn majority(cluster: &Cluster) {
+    while !cluster.has_leader() || cluster.read_barrier().await.is_err() {
         Timer::after(RETRY).await;
     }
 }

@@ -1,6 +1,7 @@
 //! One connection with a broker, in MQTT 3.1.1, which all of them speak.
 
 use std::{
+    collections::VecDeque,
     fmt, io,
     net::TcpStream,
     time::{Duration, Instant},
@@ -28,6 +29,10 @@ use crate::signal::moment;
 /// A broker that says nothing for one and a half times as long is gone.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
+/// MQTT 3.1.1 has no timestamps, but TCP keeps order. So a message cannot be older than the last ping that was answered before it.
+/// The publisher pings this often to know the age of commands.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
 pub(super) const LOGIN_REFUSED: &str = "the broker refuses the user and password in `mqtt`";
 
 /// The largest message that is read: the config of a board with 1000 devices.
@@ -45,10 +50,19 @@ pub(super) struct Session {
     ping: Option<Instant>,
     pong: Option<Instant>,
     is_accepted: bool,
-    /// Pings without an answer.
-    pings: usize,
+    /// When each unanswered ping was sent.
+    pings: VecDeque<Instant>,
+    /// When the last answered ping was sent.
+    confirmed: Instant,
+    responder: Option<Responder>,
     /// What one read of the connection has brought.
     received: Vec<Received>,
+}
+
+/// Answers the messages on one topic, whatever else the session is doing.
+pub(super) struct Responder {
+    pub(super) topic: String,
+    pub(super) reply: Box<dyn Fn() -> Message>,
 }
 
 /// What happens next on the connection.
@@ -64,6 +78,8 @@ pub(super) struct Received {
     pub(super) text: Vec<u8>,
     /// The broker has kept it. Otherwise it has just been published.
     pub(super) is_retained: bool,
+    /// The broker sent the message after this time.
+    pub(super) not_before: Instant,
 }
 
 impl Session {
@@ -72,7 +88,7 @@ impl Session {
         broker: &Broker,
         login: Option<&(String, String)>,
         client: &str,
-        will: &str,
+        will: Option<&str>,
     ) -> Result<Session, String> {
         let stream = connect(broker).await?;
         stream.get_ref().set_nodelay(true).map_err(told)?;
@@ -81,15 +97,26 @@ impl Session {
         let mut connection = Connection::<Client>::with_options(Version::V3_1_1, options);
         connection.set_auto_pub_response(true);
         connection.set_pingresp_recv_timeout(KEEP_ALIVE.as_millis() as u64 / 2);
-        let (ping, pong, received) = Default::default();
-        let mut session = Session { stream, connection, ping, pong, is_accepted: false, pings: 0, received };
+        let ((ping, pong, pings, responder, received), confirmed) = (Default::default(), Instant::now());
+        let mut session = Session {
+            stream,
+            connection,
+            ping,
+            pong,
+            is_accepted: false,
+            pings,
+            confirmed,
+            responder,
+            received,
+        };
         let mut connect = v3_1_1::Connect::builder()
             .client_id(client)
             .map_err(told)?
             .clean_session(true)
-            .keep_alive(KEEP_ALIVE.as_secs() as u16)
-            .will_message(will, OFFLINE, Qos::AtLeastOnce, true)
-            .map_err(told)?;
+            .keep_alive(KEEP_ALIVE.as_secs() as u16);
+        if let Some(will) = will {
+            connect = connect.will_message(will, OFFLINE, Qos::AtLeastOnce, true).map_err(told)?;
+        }
         if let Some((user, password)) = login {
             connect = connect.user_name(&**user).map_err(told)?.password(&**password).map_err(told)?;
         }
@@ -103,10 +130,17 @@ impl Session {
         Ok(session)
     }
 
+    /// Makes this the session of the publisher.
+    pub(super) async fn respond(&mut self, responder: Responder) -> Result<(), String> {
+        self.subscribe(std::slice::from_ref(&responder.topic)).await?;
+        self.responder = Some(responder);
+        Ok(())
+    }
+
     /// Ends the session without its last will.
     pub(super) async fn close(mut self) -> Result<(), String> {
         let events = self.connection.checked_send(v3_1_1::Disconnect::new());
-        self.follow(events).await
+        self.follow(events.into_iter().filter(|event| !matches!(event, Event::RequestClose)).collect()).await
     }
 
     pub(super) async fn subscribe(&mut self, filters: &[String]) -> Result<(), String> {
@@ -170,7 +204,7 @@ impl Session {
                 has_more |= received.is_retained;
                 hear(received);
             }
-            if self.pings == 0 || !self.wait(end).await? {
+            if self.pings.is_empty() || !self.wait(end).await? {
                 return Ok(has_more);
             }
         }
@@ -186,6 +220,20 @@ impl Session {
             self.received().into_iter().for_each(&mut hear);
         }
         Ok(())
+    }
+
+    /// Waits for a message that `select` accepts, and drops all others. `None`: the time is over.
+    pub(super) async fn find<T>(
+        &mut self,
+        end: Instant,
+        select: impl Fn(Received) -> Option<T>,
+    ) -> Result<Option<T>, String> {
+        while self.wait(end).await? {
+            if let Some(found) = self.received().into_iter().find_map(&select) {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
     }
 
     /// False: the time is over.
@@ -206,23 +254,23 @@ impl Session {
 
     pub(super) async fn publish(&mut self, messages: &[Message]) -> Result<(), String> {
         for message in messages {
-            let publish = v3_1_1::Publish::builder()
-                .topic_name(&*message.topic)
-                .map_err(told)?
-                .qos(Qos::AtMostOnce)
-                .retain(true)
-                .payload(message.text.as_bytes())
-                .build()
-                .map_err(told)?;
-            let events = self.connection.checked_send(publish);
-            self.follow(events).await?;
+            self.send(message, true).await?;
         }
         Ok(())
     }
 
+    pub(super) async fn send(&mut self, message: &Message, is_retained: bool) -> Result<(), String> {
+        let publish = v3_1_1::Publish::builder().topic_name(&*message.topic).map_err(told)?;
+        let publish = publish.qos(Qos::AtMostOnce).retain(is_retained).payload(message.text.as_bytes());
+        let events = self.connection.checked_send(publish.build().map_err(told)?);
+        self.follow(events).await
+    }
+
     /// Only waits: nothing is lost if it is dropped.
     pub(super) async fn input(&mut self) -> Result<Input, String> {
-        let timers = [(self.ping, TimerKind::PingreqSend), (self.pong, TimerKind::PingrespRecv)];
+        let probe =
+            (self.responder.is_some() && self.pings.is_empty()).then(|| self.confirmed + PROBE_INTERVAL);
+        let timers = [(probe.or(self.ping), TimerKind::PingreqSend), (self.pong, TimerKind::PingrespRecv)];
         let next = timers.into_iter().filter_map(|(at, kind)| Some((at?, kind))).min_by_key(|(at, _)| *at);
         let mut buffer = [0; 4096];
         let read = async {
@@ -256,6 +304,12 @@ impl Session {
             let events = self.connection.recv(&mut cursor);
             self.follow(events).await?;
         }
+        let Some(responder) = &self.responder else { return Ok(()) };
+        let count = self.received.len();
+        self.received.retain(|received| received.topic != responder.topic);
+        if self.received.len() < count {
+            self.send(&(responder.reply)(), false).await?;
+        }
         Ok(())
     }
 
@@ -276,7 +330,7 @@ impl Session {
         for event in events {
             match event {
                 Event::RequestSendPacket { packet, .. } => {
-                    self.pings += usize::from(matches!(packet, Packet::V3_1_1Pingreq(_)));
+                    self.pings.extend(matches!(packet, Packet::V3_1_1Pingreq(_)).then(Instant::now));
                     self.write(&packet.to_continuous_buffer()).await?;
                 }
                 Event::NotifyPacketReceived(packet) => self.hear(&packet)?,
@@ -317,11 +371,12 @@ impl Session {
                      removed stay there. Allow solder/# and {CONFIGS}"
                 );
             }
-            Packet::V3_1_1Pingresp(_) => self.pings = self.pings.saturating_sub(1),
+            Packet::V3_1_1Pingresp(_) => self.confirmed = self.pings.pop_front().unwrap_or(self.confirmed),
             Packet::V3_1_1Publish(publish) => self.received.push(Received {
                 topic: publish.topic_name().to_owned(),
                 text: publish.payload().as_slice().to_vec(),
                 is_retained: publish.retain(),
+                not_before: self.confirmed,
             }),
             _ => {}
         }

@@ -10,6 +10,7 @@
 //! | `solder/kitchen/availability` | yes | `online`, or `offline`: the board is away |
 //! | `solder/bridge` | yes | the same for the board that publishes; by its last will |
 //! | `solder/cluster` | yes | the mark of the cluster to which these topics belong, see `claim` |
+//! | `solder/publisher-query`, `solder/publisher-reply` | never | see `election` |
 //!
 //! A name is one level, and two names are never the same one. What a topic cannot have is written as `,` and two hexadecimal digits for
 //! each byte: `a+b` is `a,2Bb`.
@@ -63,6 +64,14 @@ impl Topics {
 
     pub(super) fn cluster(&self) -> String {
         format!("{}/cluster", self.prefix)
+    }
+
+    pub(super) fn publisher_query(&self) -> String {
+        format!("{}/publisher-query", self.prefix)
+    }
+
+    pub(super) fn publisher_reply(&self) -> String {
+        format!("{}/publisher-reply", self.prefix)
     }
 
     pub(super) fn commands(&self) -> String {

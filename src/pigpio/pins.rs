@@ -12,11 +12,11 @@ use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
 
 use crate::{
-    device::{DEVICES, DeviceName, Level, Part},
+    device::{DEVICES, DeviceName, Level, Part, txn::put},
     devices::{Bias, Handle, Levels, PinCall, PinError, level, list, report},
-    member::{Applied, Member, changes_in},
+    member::{Cluster, changes_in},
     store::RevRecord,
-    types::{Command, Error, KeyRange, Outcome, PutRequest, Revision},
+    types::{Error, KeyRange, LeaseId, Revision, TxnRequest},
 };
 
 /// Changes that the notifier has not taken yet. It always gets the newest.
@@ -54,7 +54,7 @@ impl Pins {
 
 /// The devices of another board.
 pub struct Elsewhere {
-    member: Member,
+    cluster: Cluster,
     board: String,
     /// By the numbers of their lines.
     known: RefCell<BTreeMap<u32, Known>>,
@@ -88,9 +88,9 @@ impl Known {
 }
 
 impl Elsewhere {
-    pub fn new(member: Member, board: &str) -> Rc<Elsewhere> {
+    pub fn new(cluster: Cluster, board: &str) -> Rc<Elsewhere> {
         Rc::new(Elsewhere {
-            member,
+            cluster,
             board: board.to_owned(),
             known: RefCell::default(),
             refused: RefCell::default(),
@@ -167,7 +167,7 @@ impl Elsewhere {
     /// The device that has the line, by the list of its board, or the name of the free line. `None`: the board has published nothing.
     async fn listed(&self, line: u32) -> Option<String> {
         let key = KeyRange::single(format!("{DEVICES}{}", self.board).as_bytes());
-        let (rows, _) = self.member.read_here(key).await.ok()?;
+        let (rows, _) = self.cluster.read_here(key).await.ok()?;
         let (list, free) = (list(&rows.first()?.value)?, format!("GPIO{line}"));
         let devices = list.devices.unwrap_or_default();
         let owner = devices.into_iter().find(|(_, device)| device.line == free);
@@ -209,11 +209,9 @@ impl Elsewhere {
     /// Returns the command's revision.
     async fn set(&self, name: &str, value: &str) -> Result<Revision, PinError> {
         let device = DeviceName::new(&self.board, name);
-        let (key, value) = (device.key(&Part::Set), value.into());
-        let put = PutRequest { key, value, ..PutRequest::default() };
-        match self.member.propose(Command::Put(put)).await {
-            Ok(Applied { outcome: Outcome::Put(put), .. }) => Ok(put.revision),
-            Ok(Applied { outcome, .. }) => panic!("a put led to {outcome:?}"),
+        let success = vec![put(device.key(&Part::Set), value, LeaseId::NONE)];
+        match self.cluster.txn(TxnRequest { success, ..TxnRequest::default() }).await {
+            Ok(committed) => Ok(committed.revision),
             Err(error) => {
                 log::warn!("{device} cannot be switched: {error}");
                 Err(PinError::Refused)
@@ -260,7 +258,7 @@ impl Elsewhere {
 
     async fn watch(&self) -> Result<(), Error> {
         let range = KeyRange::prefix(format!("{DEVICES}{}/", self.board).as_bytes());
-        let (rows, mut stream) = self.member.follow(range).await?;
+        let (rows, mut stream) = self.cluster.follow(range).await?;
         rows.iter().for_each(|row| self.hear(row));
         self.tell();
         while let Some(events) = changes_in(stream.next().await?.what) {

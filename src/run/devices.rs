@@ -8,7 +8,7 @@ use crate::{
     api::Api,
     config::Settings,
     devices::{self, Handle, Past, View},
-    member::Member,
+    member::{Cluster, Member},
     mqtt,
     pigpio::{self, Elsewhere, Pins},
 };
@@ -18,32 +18,46 @@ pub(super) fn bind(settings: &Settings) -> Result<Vec<TcpListener>, String> {
     settings.pigpio.listen.iter().map(|(address, _)| pigpio::bind(*address)).collect()
 }
 
-/// The tasks serve until they are dropped.
+/// Serves until it is dropped.
+pub(super) struct Running {
+    own: Option<Handle>,
+    _tasks: Vec<Task<()>>,
+}
+
+impl Running {
+    /// Drives the outputs that need it to their safe level.
+    pub(super) async fn stop(&self) {
+        if let Some(own) = &self.own {
+            own.stop().await;
+        }
+    }
+}
+
 pub(super) fn serve(
     api: Api,
     listeners: Vec<TcpListener>,
     member: &Member,
     settings: &Settings,
     executor: &Rc<LocalExecutor<'static>>,
-) -> (Api, Vec<Task<()>>) {
-    let mut tasks = Vec::new();
+) -> (Api, Running) {
+    let (cluster, mut tasks) = (Cluster::new(member), Vec::new());
     let handle = settings.devices.clone().map(|devices| {
-        let (handle, requests) = Handle::new();
-        let serving = devices::run(member.clone(), devices, settings.data_dir.clone(), requests);
+        let (handle, requests) = Handle::new(devices.report_bytes_a_day);
+        let serving = devices::run(cluster.clone(), devices, settings.data_dir.clone(), requests);
         tasks.push(executor.spawn(serving));
         handle
     });
     let past = Past::new(&settings.data_dir);
     match &handle {
         Some(handle) => tasks.push(executor.spawn(past.clone().keep(handle.clone()))),
-        None => tasks.push(executor.spawn(devices::retire(member.clone()))),
+        None => tasks.push(executor.spawn(devices::retire(cluster.clone()))),
     }
-    let view = View::new(member.clone(), handle.clone(), past);
+    let view = View::new(cluster.clone(), handle.clone(), past);
     tasks.push(executor.spawn(view.clone().run()));
     for (listener, (_, board)) in listeners.into_iter().zip(&settings.pigpio.listen) {
         let pins = match (board.as_ref().filter(|board| **board != member.name()), &handle) {
             (Some(board), _) => {
-                let elsewhere = Elsewhere::new(member.clone(), board);
+                let elsewhere = Elsewhere::new(cluster.clone(), board);
                 tasks.push(executor.spawn(elsewhere.clone().follow()));
                 Pins::There(elsewhere)
             }
@@ -55,5 +69,5 @@ pub(super) fn serve(
     if let Some(broker) = settings.mqtt.clone() {
         tasks.push(executor.spawn(mqtt::publish(view.clone(), broker, executor.clone())));
     }
-    (api.with_devices(view), tasks)
+    (api.with_devices(view), Running { own: handle, _tasks: tasks })
 }

@@ -223,7 +223,7 @@ impl Doors {
         let api = Api::new(member.clone(), options::api(&settings));
         let (api, _services) = services::serve(api, self.dns, &member, &settings, &executor);
         #[cfg(feature = "gpio")]
-        let (api, _devices) = devices::serve(api, self.pigpio, &member, &settings, &executor);
+        let (api, devices) = devices::serve(api, self.pigpio, &member, &settings, &executor);
         let api = Rc::new(api);
         let monitor = Rc::new(Monitor(api.clone()));
         let wear = executor.spawn(watch_wear(api.clone()));
@@ -245,6 +245,8 @@ impl Doors {
         notify::stopping();
         log::info!("stopping: answering what is under way");
         drop((watchdog, announcing, https, wear));
+        #[cfg(feature = "gpio")]
+        devices.stop().await;
         stop.ask();
         for door in doors {
             door.await;

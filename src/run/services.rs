@@ -8,7 +8,7 @@ use crate::{
     api::Api,
     config::Settings,
     dns::{self, Dns},
-    member::Member,
+    member::{Cluster, Member},
     services::{self, Catalogue, Handle, OwnNames},
 };
 
@@ -35,21 +35,22 @@ pub(super) fn serve(
     settings: &Settings,
     executor: &Rc<LocalExecutor<'static>>,
 ) -> (Api, Vec<Task<()>>) {
+    let cluster = Cluster::new(member);
     let (handle, requests) = Handle::new();
     let names = Rc::new(OwnNames::default());
     let (folder, of_services) = (settings.data_dir.clone(), settings.services.clone());
-    let serving = services::run(member.clone(), of_services, folder, requests, names.clone());
+    let serving = services::run(cluster.clone(), of_services, folder, requests, names.clone());
     let mut tasks = vec![executor.spawn(serving)];
     if settings.services.announces {
-        let member = member.clone();
-        tasks.push(executor.spawn(async move { services::announce(member, &names).await }));
+        let cluster = cluster.clone();
+        tasks.push(executor.spawn(async move { services::announce(cluster, &names).await }));
     }
     if !listeners.is_empty() {
-        let catalogue = Rc::new(Catalogue::new(member.clone()));
+        let catalogue = Rc::new(Catalogue::new(cluster.clone()));
         let following = catalogue.clone();
         tasks.push(executor.spawn(async move { following.follow().await }));
         for listener in listeners {
-            let serving = dns::serve(listener, member.clone(), catalogue.clone(), executor.clone());
+            let serving = dns::serve(listener, cluster.clone(), catalogue.clone(), executor.clone());
             tasks.push(executor.spawn(serving));
         }
     }

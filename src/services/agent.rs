@@ -31,7 +31,7 @@ use super::{
 use crate::{
     logging,
     mdns::Network,
-    member::{Member, address_outward, networks},
+    member::{Cluster, address_outward, networks},
     programs::Place,
     signal::{Job, moment},
 };
@@ -63,7 +63,7 @@ enum Event {
 }
 
 struct Agent {
-    member: Member,
+    cluster: Cluster,
     folder: PathBuf,
     place: Place,
     begun: Instant,
@@ -81,13 +81,13 @@ struct Agent {
 
 /// Runs until the member ends. Without services it only waits for requests.
 pub async fn run(
-    member: Member,
+    cluster: Cluster,
     settings: Settings,
     folder: PathBuf,
     requests: Requests,
     names: Rc<OwnNames>,
 ) {
-    member.replayed().await;
+    cluster.replayed().await;
     let mut agent = Agent {
         folder,
         place: Place(settings.command_socket),
@@ -98,10 +98,10 @@ pub async fn run(
         networks: Vec::new(),
         looked: Duration::ZERO,
         values: Values::new(),
-        publisher: Publisher::new(member.clone()),
+        publisher: Publisher::new(cluster.clone()),
         has_leader: false,
         names,
-        member,
+        cluster,
     };
     settings.services.into_iter().for_each(|(name, service)| agent.add(name, service));
     agent.add_kept();
@@ -188,9 +188,9 @@ impl Agent {
             or(publisher.done(), moment(due)).await;
             Event::Due
         };
-        let (member, had) = (&self.member, self.has_leader);
+        let (cluster, had) = (&self.cluster, self.has_leader);
         let majority = async {
-            member.leader_change(had, None).await;
+            cluster.leader_change(had).await;
             Event::Majority
         };
         let all = &mut self.all;
@@ -281,7 +281,7 @@ impl Agent {
             return self.add_described(name, pairs).await;
         }
         let now = self.now();
-        let missing = || Denied::Missing(format!("{} serves no {name}", self.member.name()));
+        let missing = || Denied::Missing(format!("{} serves no {name}", self.cluster.name()));
         let served = self.all.get_mut(&name).ok_or_else(missing)?;
         let was = served.health.state.clone();
         match &request.wish {

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     mdns::{self, Network, SharedNames},
-    member::{Member, addresses_towards_neighbours},
+    member::{Cluster, addresses_towards_neighbours},
     signal::Signal,
     system::is_own_address,
     types::KeyRange,
@@ -56,13 +56,13 @@ impl OwnNames {
 }
 
 /// Publishes as long as it is polled.
-pub async fn announce(member: Member, own: &OwnNames) {
+pub async fn announce(cluster: Cluster, own: &OwnNames) {
     let published = SharedNames::default();
-    or(decide(&member, own, &published), mdns::publish_names(&published)).await;
+    or(decide(&cluster, own, &published), mdns::publish_names(&published)).await;
 }
 
 /// Lets those names be published that no other machine has.
-async fn decide(member: &Member, own: &OwnNames, published: &SharedNames) {
+async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
     let mut free = BTreeSet::new();
     // With the address of the machine that has them.
     let mut taken: BTreeMap<String, String> = BTreeMap::new();
@@ -74,7 +74,7 @@ async fn decide(member: &Member, own: &OwnNames, published: &SharedNames) {
         published.set(names_of(&free), wanted.networks.clone());
         let mut has_conflict = false;
         for name in wanted.names.difference(&free.clone()) {
-            match owner(member, name).await {
+            match owner(cluster, name).await {
                 None => {
                     taken.remove(name);
                     free.insert(name.clone());
@@ -84,7 +84,7 @@ async fn decide(member: &Member, own: &OwnNames, published: &SharedNames) {
                     if taken.insert(name.clone(), owner.clone()).as_ref() == Some(&owner) {
                         continue;
                     }
-                    if *name == label(&member.name()) {
+                    if *name == label(&cluster.name()) {
                         log::info!("{name}.local leads to this board in any case");
                     } else {
                         log::warn!(
@@ -111,17 +111,16 @@ fn names_of(services: &BTreeSet<String>) -> BTreeSet<String> {
 }
 
 /// The machine that has this name already, if it does not serve the same service.
-async fn owner(member: &Member, name: &str) -> Option<String> {
-    let boards = member.members(false).await.unwrap_or_default();
-    if let Some(board) = boards.iter().find(|board| label(&board.name) == name) {
-        return Some(format!("the board {}", board.name));
+async fn owner(cluster: &Cluster, name: &str) -> Option<String> {
+    if let Some(board) = cluster.named_members().values().find(|board| label(board) == name) {
+        return Some(format!("the board {board}"));
     }
     let found = mdns::addresses_of(&format!("{name}.local"), &addresses_towards_neighbours()).await;
     if found.is_empty() {
         return None;
     }
     let range = KeyRange::prefix(format!("{SERVICES}{name}/").as_bytes());
-    let rows = member.read_here(range).await.map_or(Vec::new(), |(rows, _)| rows);
+    let rows = cluster.read_here(range).await.map_or(Vec::new(), |(rows, _)| rows);
     let known: Vec<_> = rows
         .iter()
         .filter_map(|row| Instance::parse(&row.value))

@@ -22,7 +22,7 @@ use super::{
     names::{SERVICES, of_key},
 };
 use crate::{
-    member::{Member, changes_in},
+    member::{Cluster, changes_in},
     signal::Signal,
     store::RevRecord,
     types::{Error, KeyRange},
@@ -47,7 +47,7 @@ const TRIED: Duration = Duration::from_secs(5);
 type Services = BTreeMap<String, BTreeMap<Rc<str>, Rc<Instance>>>;
 
 pub struct Catalogue {
-    member: Member,
+    cluster: Cluster,
     services: RefCell<Services>,
     is_current: Cell<bool>,
     wanted: Signal,
@@ -63,9 +63,9 @@ pub struct Found {
 }
 
 impl Catalogue {
-    pub fn new(member: Member) -> Catalogue {
+    pub fn new(cluster: Cluster) -> Catalogue {
         Catalogue {
-            member,
+            cluster,
             services: RefCell::default(),
             is_current: Cell::new(false),
             wanted: Signal::new(),
@@ -88,7 +88,7 @@ impl Catalogue {
     }
 
     async fn follow_store(&self) -> Result<(), Error> {
-        let (rows, mut stream) = self.member.follow(KeyRange::prefix(SERVICES.as_bytes())).await?;
+        let (rows, mut stream) = self.cluster.follow(KeyRange::prefix(SERVICES.as_bytes())).await?;
         self.services.replace(services(&rows));
         self.is_current.set(true);
         loop {
@@ -106,7 +106,7 @@ impl Catalogue {
         if !self.is_current.get() {
             self.wanted.raise();
             let range = KeyRange::prefix(format!("{SERVICES}{service}/").as_bytes());
-            let (rows, _) = self.member.read_here(range).await?;
+            let (rows, _) = self.cluster.read_here(range).await?;
             return Ok(found(&services(&rows), service));
         }
         Ok(found(&self.services.borrow(), service))
@@ -115,7 +115,7 @@ impl Catalogue {
     /// Those of the instances that are healthy, and can be reached from here.
     pub async fn usable(&self, mut all: Vec<Found>) -> Vec<Found> {
         all.retain(|found| found.instance.healthy && !found.instance.addresses.is_empty());
-        if self.member.has_leader() {
+        if self.cluster.has_leader() {
             self.tried.borrow_mut().clear();
             return all;
         }

@@ -9,9 +9,9 @@ use futures_lite::future::or;
 
 use super::names::key;
 use crate::{
-    member::{LeaseNews, Member, OwnLease},
+    member::{Cluster, LeaseNews, OwnLease},
     signal::{Job, finished},
-    types::{Command, DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, TxnRequest, scaled},
+    types::{DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, TxnRequest, scaled},
 };
 
 /// Services of a board that has gone disappear after this time. A Wi-Fi that stumbles is back earlier.
@@ -32,7 +32,7 @@ pub(super) type Values = BTreeMap<String, Vec<u8>>;
 type Changes = Vec<(String, Option<Vec<u8>>)>;
 
 pub(super) struct Publisher {
-    member: Member,
+    cluster: Cluster,
     lease: OwnLease,
     /// The keys as this board has written them.
     published: Values,
@@ -50,10 +50,10 @@ struct Written {
 }
 
 impl Publisher {
-    pub(super) fn new(member: Member) -> Publisher {
+    pub(super) fn new(cluster: Cluster) -> Publisher {
         Publisher {
-            lease: OwnLease::new(member.clone(), scaled(LEASE)),
-            member,
+            lease: cluster.own_lease(scaled(LEASE)),
+            cluster,
             published: Values::new(),
             retry: Instant::now(),
             writing: None,
@@ -81,12 +81,12 @@ impl Publisher {
         if changes.is_empty() {
             return;
         }
-        let (member, board) = (self.member.clone(), self.member.name());
+        let (cluster, board) = (self.cluster.clone(), self.cluster.name());
         self.writing = Some(Box::pin(async move {
             let success =
                 changes.iter().map(|(service, value)| operation(service, &board, value.as_deref(), lease));
             let txn = TxnRequest { compare: Vec::new(), success: success.collect(), failure: Vec::new() };
-            let result = member.propose(Command::Txn(txn)).await.map(drop);
+            let result = cluster.txn(txn).await.map(drop);
             Written { lease, changes, result }
         }));
     }
@@ -156,9 +156,9 @@ impl Publisher {
 
     /// A client may have deleted or changed keys by mistake. They are written again.
     async fn look_for_deleted(&mut self) {
-        let board = self.member.name();
+        let board = self.cluster.name();
         for service in self.published.keys().cloned().collect::<Vec<_>>() {
-            let Ok((rows, _)) = self.member.read_here(KeyRange::single(key(&service, &board))).await else {
+            let Ok((rows, _)) = self.cluster.read_here(KeyRange::single(key(&service, &board))).await else {
                 return;
             };
             let is_there =

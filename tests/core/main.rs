@@ -2,7 +2,7 @@
 
 extern crate solder_core as solder;
 
-mod device;
+mod devices;
 mod lease;
 mod raft;
 mod released;

@@ -4,4 +4,5 @@ mod commands;
 mod costs;
 mod mqtt;
 mod pigpio;
+mod safety;
 mod views;

@@ -95,7 +95,7 @@ fn matches(filter: &str, topic: &str) -> bool {
 struct State {
     retained: BTreeMap<String, Vec<u8>>,
     clients: Vec<Client>,
-    /// The client ids and logins of all connections.
+    /// The client IDs of all connections of publishers.
     seen: Vec<String>,
     /// Empty: all clients may connect.
     password: String,
@@ -145,12 +145,12 @@ impl Broker {
     fn serve(&self, mut stream: TcpStream) {
         let Some((_, connect)) = packet(&mut stream) else { return };
         // After the protocol's name, its version, flags and the keep-alive: client id, topic and text of the last will, user, password.
-        let texts = texts(&connect[10..], 0);
-        let [id, topic, text, login @ ..] = &texts[..] else { panic!("no last will: {texts:?}") };
+        let (texts, has_will) = (texts(&connect[10..], 0), connect[7] & 4 != 0);
+        let (id, (will, login)) = (&texts[0], texts[1..].split_at(if has_will { 2 } else { 0 }));
         let is_right = |state: &State| state.password.is_empty() || login.last() == Some(&state.password);
         {
             let mut state = self.state.lock().expect("no panic");
-            state.seen.push(format!("{id} {}", login.join(":")));
+            state.seen.extend(has_will.then(|| id.clone()));
             if !is_right(&state) {
                 let _ = stream.write_all(&[0x20, 2, 0, 4]);
                 return;
@@ -194,7 +194,7 @@ impl Broker {
         }
         let mut state = self.state.lock().expect("no panic");
         state.clients.retain(|client| client.stream.peer_addr().ok() != own);
-        if is_lost {
+        if is_lost && let [topic, text] = will {
             state.publish(topic, text.as_bytes(), true);
         }
     }
@@ -274,14 +274,37 @@ fn the_broker_is_corrected_and_its_commands_are_obeyed() {
     assert_eq!(broker.topics("solder/m1/ghost") + broker.topics("solder/ghost"), 0);
     assert!(!broker.text("homeassistant/device/solder-m1/config").contains("ghost"));
 
-    // Two boards publish, and one of them is lost.
+    // A second board stands by, and takes over when the publisher is lost.
     publisher(&mut cluster, 2, &format!("mqtt://{}", broker.address));
-    until("both are connected", || broker.state.lock().expect("no panic").clients.len() == 2);
+    cluster.wait_for_log(2, "stands by");
+    let state = broker.state.lock().expect("no panic");
+    let hears_commands = |client: &&Client| client.filters.iter().any(|filter| filter.ends_with("/set"));
+    assert_eq!(state.clients.iter().filter(hears_commands).count(), 1);
+    drop(state);
     cluster.kill(0);
-    until("one is left", || broker.state.lock().expect("no panic").clients.len() == 1);
+    cluster.wait_for_log(2, "devices are published at");
     broker.keeps("solder/bridge", "online");
     ok(&cluster, &["gpio", "set", "m1/GPIO6", "off"]);
     broker.keeps("solder/m1/GPIO6", "off");
+}
+
+#[test]
+fn a_copy_of_a_running_board_publishes_under_a_prefix_of_its_own() {
+    if skip_on_etcd() {
+        return;
+    }
+    let broker = Broker::start();
+    let url = format!("--mqtt=mqtt://{}", broker.address);
+    let original = Cluster::of_one(&["--gpio=simulated", &url]);
+    ok(&original, &["gpio", "set", "m0/GPIO6", "on"]);
+    broker.keeps("solder/m0/GPIO6", "on");
+    // The copy has the same mark, and a device of its own.
+    let mut copy = Cluster::of_one(&["--gpio=simulated"]);
+    ok(&copy, &["put", "mqtt/cluster", &format!("{} solder", broker.text("solder/cluster"))]);
+    ok(&copy, &["gpio", "set", "m0/GPIO7", "on"]);
+    publisher(&mut copy, 0, &format!("mqtt://{}", broker.address));
+    until("the copy publishes", || broker.topics("homeassistant/device/solder_") == 1);
+    assert_eq!((broker.text("solder/m0/GPIO6"), broker.topics("solder/m0/GPIO7")), ("on".to_owned(), 0));
 }
 
 /// The right of a client to open the door may have ended meanwhile.
@@ -338,9 +361,8 @@ fn clusters_at_one_broker_have_topics_of_their_own() {
     until("each has its config", configs);
     drop(clusters);
     let state = broker.state.lock().expect("no panic");
-    let clients: std::collections::BTreeSet<&str> =
-        state.seen.iter().filter_map(|seen| seen.split(' ').next()).collect();
-    assert_eq!(clients.len(), 2, "{:?}", state.seen);
+    let clients: std::collections::BTreeSet<&str> = state.seen.iter().map(String::as_str).collect();
+    assert!(clients.len() >= 2, "{:?}", state.seen);
 }
 
 /// The broker's certificate is of a CA that only the settings name.
@@ -361,16 +383,20 @@ fn devices_are_published_by_tls() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address");
     let broker = thread::spawn(move || {
-        let (socket, _) = listener.accept().expect("it connects");
-        socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
-        let mut stream = StreamOwned::new(ServerConnection::new(config).expect("a session"), socket);
-        let mut seen = Vec::new();
-        while !seen.ends_with(b"solder/bridgeonline") {
-            let (kind, body) = packet(&mut stream).expect("a packet");
-            assert!(kind >> 4 != CONNECT || body.ends_with(b"house\0\x06secret"), "{body:?}");
-            stream.write_all(&answer(kind, &body)).expect("it listens");
-            seen = body;
+        // The board connects once to look for a publisher, and then again to publish.
+        for socket in listener.incoming().take(2).flatten() {
+            socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
+            let mut stream =
+                StreamOwned::new(ServerConnection::new(config.clone()).expect("a session"), socket);
+            while let Some((kind, body)) = packet(&mut stream) {
+                assert!(kind >> 4 != CONNECT || body.ends_with(b"house\0\x06secret"), "{body:?}");
+                stream.write_all(&answer(kind, &body)).expect("it listens");
+                if body.ends_with(b"solder/bridgeonline") {
+                    return;
+                }
+            }
         }
+        panic!("the board has not published");
     });
     let url = format!("--mqtt=mqtts://house:secret@{address}");
     let ca = format!("--mqtt-ca={}", file("trusted-ca.pem").display());

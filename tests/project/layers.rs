@@ -18,9 +18,9 @@ const SRC: Layers = (
     "",
     &[
         &["types", "logging", "system", "input", "signal", "budget"],
-        &["raft", "lease", "watch", "rpc", "autopilot", "auth", "tls", "device", "dbus"],
+        &["raft", "lease", "watch", "rpc", "autopilot", "auth", "tls", "dbus"],
         &["wal", "store"],
-        &["replica", "snapshot"],
+        &["replica", "snapshot", "device"],
         &["http", "client", "peer", "mdns", "programs"],
         &["member"],
         &["devices", "services", "recipes"],

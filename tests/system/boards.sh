@@ -106,7 +106,7 @@ cut=$(milliseconds)
 "$vm" gpio shed wait 6 0 --timeout 60 || fail "shed's failsafe"
 say "shed is cut off: its failsafe came after $((($(milliseconds) - cut) / 100))00 ms"
 answer=$(on shed solder gpio set shed/lamp on)
-[[ $answer == *"not yet shared"* ]] || fail "a command on shed says: $answer"
+[[ $answer == *"Applied locally"* ]] || fail "a command on shed says: $answer"
 until_true "shed obeys its own command" lamp_is shed 1
 "$vm" link shed lan up
 until_true "shed's command is shared" value_is hall devices/shed/lamp/set on

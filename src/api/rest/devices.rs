@@ -5,6 +5,8 @@
 //! | `GET /devices` | all devices and boards; also without the majority, with the other boards' last states |
 //! | `GET /devices/kitchen/lamp` | one |
 //! | `PUT /devices/kitchen/lamp` with `on`, `off`, `40%`, `toggle`, `press`, `input pull-up` | is answered once the device has done it |
+//! | `PUT /devices/garage/door` with `pulse` | triggers a momentary output |
+//! | the same with `on for 10min`, or with `on` and `?for=10min` | switches on, and off again after that time |
 //! | the same with `?when=back` | a board that is away does it when it is back |
 //! | `DELETE /devices/kitchen/lamp` | withdraws a command that waits |
 //!
@@ -22,8 +24,8 @@ use crate::{
         rights::{COMMAND_BYTES_MAX, Caller, Needs, client_name},
     },
     auth::Need,
-    device::{DEVICES, DeviceName, House, Overview, Part},
-    devices::{Client, Command, Done, Failure, View, When, dangling, find, level},
+    device::{Action, DEVICES, DeviceName, House, Overview, Part},
+    devices::{Client, Command, Done, Failure, View, When, dangling, find},
     http::{BodyError, Closed, Exchange, Head},
     input,
     types::{Bytes, KeyRange},
@@ -146,7 +148,7 @@ fn notes(api: &Api, house: &House) -> Vec<String> {
 }
 
 async fn change(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
-    let query = query::strict(exchange.query(), &["command", "when", "as"])?;
+    let query = query::strict(exchange.query(), &["command", "for", "when", "as"])?;
     let text = match query.first("command") {
         Some(text) => text.to_owned(),
         None => match exchange.body(COMMAND_BYTES_MAX).await {
@@ -155,6 +157,7 @@ async fn change(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<
             Err(error) => return Err(wrong(error.to_string()).into()),
         },
     };
+    let text = query.first("for").map_or(text.clone(), |time| format!("{} for {time}", input::bare(&text)));
     let when = match query.first("when") {
         None | Some("now") => When::Now,
         Some("back") => When::Back,
@@ -166,7 +169,8 @@ async fn change(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<
     let by = client(api, caller, exchange, client_name.unwrap_or("a client"));
     let done = order(api, caller, &device, &command(&text).map_err(wrong)?, &by, when).await?;
     let answer = json!({
-        "device": device.to_string(), "state": done.state, "shared": done.is_shared, "notes": overview.notes,
+        "device": device.to_string(), "state": done.state, "shared": done.is_shared, "quorum": api.member.has_leader(),
+        "notes": overview.notes,
     });
     reply(exchange, answer.to_string().as_bytes()).await
 }
@@ -202,10 +206,12 @@ pub(in crate::api) async fn order(
     view(api)?.command(device, command, by, when).await.map_err(|failure| refusal(device, failure).into())
 }
 
-fn refusal(device: &DeviceName, failure: Failure) -> Refusal {
+pub(super) fn refusal(device: &DeviceName, failure: Failure) -> Refusal {
     match failure {
         Failure::Device(why) => Refusal::told(Code::FailedPrecondition, format!("{device}: {why}")),
-        Failure::Away(why) => Refusal::told(Code::DeadlineExceeded, format!("{device}: {why}")),
+        Failure::Away(why) | Failure::Unknown(why) => {
+            Refusal::told(Code::DeadlineExceeded, format!("{device}: {why}"))
+        }
         Failure::Cluster(error) => error.into(),
     }
 }
@@ -228,7 +234,7 @@ pub(in crate::api) fn command(text: &str) -> Result<Command, String> {
         ("input", "" | "none" | "pull-up" | "pull-down") => Command::Input(bare),
         ("press", "") => Command::Press(HELD),
         ("press", time) => Command::Press(input::duration(time, input::SECOND)?.min(HELD_MAX)),
-        _ => Command::Level(level(text)?),
+        _ => Command::Act(Action::parse(text)?),
     })
 }
 
@@ -251,7 +257,8 @@ mod tests {
     fn commands() {
         let ms = Duration::from_millis;
         for (text, expected) in [
-            ("ON\n", Command::Level(crate::device::Level::ON)),
+            ("ON\n", Command::Act(Action::Level(crate::device::Level::ON))),
+            ("Pulse", Command::Act(Action::Pulse)),
             (" Toggle ", Command::Toggle),
             ("input Pull-Up", Command::Input("input pull-up".into())),
             ("press", Command::Press(HELD)),

@@ -244,10 +244,13 @@ async fn command(
     value: &[u8],
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Fault> {
-    let level = crate::devices::level(&String::from_utf8_lossy(value)).map_err(wrong)?;
+    let action = crate::device::Action::parse(&String::from_utf8_lossy(value)).map_err(wrong)?;
     let by = crate::api::rest::devices::client(api, caller, exchange, "a client");
-    own.order(&name, crate::devices::Order::Level(level), &by).await.map_err(wrong)?;
-    let text = b"done here, not yet shared: this board is cut off from the cluster\n";
+    let done = own.order(&name, crate::devices::Order::Act(action), &by).await;
+    done.map_err(|failure| {
+        super::devices::refusal(&crate::device::DeviceName::new(&api.member.name(), &name), failure)
+    })?;
+    let text = b"Applied locally. It will sync when the cluster is back\n";
     Ok(exchange.reply(text_head(status::ACCEPTED), text).await?)
 }
 

@@ -81,6 +81,9 @@ fn user(state: &State) -> String {
         _ if !state.reason.is_empty() => notes.push(state.reason.clone()),
         _ => {}
     }
+    if state.throttled {
+        notes.push("throttled: it changes too often".to_owned());
+    }
     if let Some(wanted) = &state.wanted {
         let by = if wanted.by.is_empty() { String::new() } else { format!(" by {}", wanted.by) };
         let text = if wanted.waits {

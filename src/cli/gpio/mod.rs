@@ -11,7 +11,7 @@ use clap::Subcommand;
 use self::{server::Devices, wires::WireArguments};
 use super::{Failure, Format, Output, Session, values};
 use crate::{
-    device::{Health, Overview, State},
+    device::{Action, Health, Overview, State},
     devices::find,
     input,
 };
@@ -36,6 +36,14 @@ pub(super) enum Command {
         /// If the board is away, let it carry out the command when it is back.
         #[arg(long)]
         when_back: bool,
+        /// Switch the output off again after this time, for example 10min.
+        #[arg(long = "for", value_name = "DURATION", value_parser = values::some_time)]
+        duration: Option<Duration>,
+    },
+    /// Trigger a momentary output once. Its config sets the length of the pulse.
+    Pulse {
+        /// BOARD/NAME, for example garage/door.
+        device: String,
     },
     /// Withdraw a command that waits for a board that is away.
     Cancel {
@@ -71,9 +79,18 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
         Command::List { board } => list::print(&devices.overview().await?, board.as_deref(), session),
         Command::Wires { board } => wires::print(&devices.overview().await?, board.as_deref(), session),
         Command::Get { device } => get(&device, &devices.overview().await?, session),
-        Command::Set { device, value, when_back } => {
-            let text = input::bare(&value).to_ascii_lowercase();
+        Command::Set { device, value, when_back, duration } => {
+            let mut text = input::bare(&value).to_ascii_lowercase();
+            if let Some(duration) = duration {
+                text = format!("{text} for {}", input::write_duration(duration));
+                Action::parse(&text)
+                    .map_err(|_| Failure::bad_arguments("--for needs \"on\" or a level such as 40%"))?;
+            }
             Output::new().line(devices.order(&device, &text, when_back).await?);
+            Ok(())
+        }
+        Command::Pulse { device } => {
+            Output::new().line(devices.order(&device, "pulse", false).await?);
             Ok(())
         }
         Command::Press { device, held } => {

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::{Failure, Session, find, tell, unknown};
 use crate::{
     client::ClientError,
-    device::{DEVICES, DeviceName, House, Overview, Part, Report},
+    device::{Action, DEVICES, DeviceName, House, Overview, Part, Report},
     devices::{hear, level, report},
     input,
     rpc::{KeyValue, PutRequest},
@@ -35,6 +35,12 @@ fn is_missing(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { message, .. } if message.starts_with("the server answered 404"))
 }
 
+/// An older server takes a timed command or a pulse for an invalid level.
+fn is_older_server(error: &ClientError) -> bool {
+    is_missing(error)
+        || matches!(error, ClientError::Refused { message, .. } if message.contains("is no level"))
+}
+
 impl Devices<'_> {
     pub(super) async fn overview(&self) -> Result<Overview, Failure> {
         let time = self.session.client.options().command_timeout;
@@ -51,15 +57,35 @@ impl Devices<'_> {
     pub(super) async fn order(&self, given: &str, command: &str, when_back: bool) -> Result<String, Failure> {
         let when = if when_back { "back" } else { "now" };
         let query = format!("?command={}&when={when}&as=solder%20gpio", escaped(command.as_bytes()));
+        let action = Action::parse(command).ok();
         match self.ask("PUT", given, &query, PATIENCE).await {
             Ok(answer) => {
                 let (device, state) = (text(&answer, "device"), text(&answer, "state"));
-                Ok(match answer["shared"].as_bool() {
-                    Some(false) => format!(
-                        "{device} is {state}: done here, not yet shared, because this board is cut off from the cluster"
-                    ),
+                let result = match action {
+                    Some(Action::Pulse) => format!("{device} was pulsed"),
+                    Some(action @ Action::Timed(..)) if !state.contains(" once ") => {
+                        format!("{device} is {action}")
+                    }
                     _ => format!("{device} is {state}"),
+                };
+                Ok(match (answer["shared"].as_bool(), answer["quorum"].as_bool()) {
+                    (Some(false), Some(false)) => {
+                        format!(
+                            "{result}. Applied locally: this board is cut off from the cluster, and will sync when it is back"
+                        )
+                    }
+                    (Some(false), _) => {
+                        format!("{result}. Applied locally: the cluster has not confirmed it yet")
+                    }
+                    _ => result,
                 })
+            }
+            Err(error)
+                if matches!(action, Some(Action::Timed(..) | Action::Pulse)) && is_older_server(&error) =>
+            {
+                Err(Failure::error(
+                    "the server runs an older version of Solder, which has no timed commands or pulses. Upgrade it first",
+                ))
             }
             Err(error) if is_missing(&error) => self.write_key(&self.find(given).await?, command).await,
             Err(error) => Err(error.into()),

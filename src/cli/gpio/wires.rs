@@ -6,8 +6,8 @@ use clap::Args;
 
 use super::{Failure, Format, Output, Session, find, list::of_board, tell, unknown, values};
 use crate::{
-    device::{DeviceName, Kind, Overview, Part, Trigger, Wire},
-    devices::{device_name, write_wire},
+    device::{DeviceName, IfUnknown, Kind, Overview, Part, Trigger, Wire},
+    devices::device_name,
     rpc::{DeleteRangeRequest, PutRequest},
 };
 
@@ -29,6 +29,9 @@ pub(in crate::cli) struct WireArguments {
     /// Ignore the input for this time after each change.
     #[arg(long, value_name = "DURATION", default_value = "0", hide_default_value = true, value_parser = values::time)]
     debounce: Duration,
+    /// Set the output to off or on, or hold its level, while the input has failed or its board is offline.
+    #[arg(long, value_name = "off|on|hold", conflicts_with = "toggle", value_parser = IfUnknown::parse)]
+    if_unknown: Option<IfUnknown>,
     /// Remove the wire.
     #[arg(long)]
     remove: bool,
@@ -70,12 +73,28 @@ pub(super) async fn change(
         (false, Some(time)) => Trigger::Hold(time),
         (false, None) => Trigger::Follow,
     };
-    let wire = Wire { trigger, inverts: arguments.invert, debounce: arguments.debounce };
-    let text = write_wire(&wire);
+    let wire = Wire {
+        trigger,
+        inverts: arguments.invert,
+        debounce: arguments.debounce,
+        if_unknown: arguments.if_unknown,
+    };
+    if wire.if_unknown.is_some() && overview.boards.get(&to.board).is_none_or(|board| board.protocol == 0) {
+        return Err(Failure::error(format_args!(
+            "{} or this server runs an older version of Solder, which has no --if-unknown. Upgrade it first",
+            to.board
+        )));
+    }
+    let text = wire.to_string();
     let key = to.key(&Part::Wire(from.clone()));
     let request = PutRequest { key, value: text.clone().into_bytes().into(), ..PutRequest::default() };
     session.client.put(&request).await?;
     Output::new().line(format_args!("{from} switches {to}: {text}"));
+    if trigger == Trigger::Follow && wire.if_unknown.is_none() {
+        tell!(
+            "If {from} fails or goes offline, {to} will hold its level. Add --if-unknown off to switch it off instead."
+        );
+    }
     Ok(())
 }
 

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    BoardList, DeviceName, Health, Kind, Label, Level, Listed, Report, State, Wanted, report::UNKNOWN,
+    Action, BoardList, DeviceName, Health, Kind, Label, Listed, Report, State, Wanted, report::UNKNOWN,
 };
 use crate::types::Revision;
 
@@ -250,6 +250,12 @@ impl House {
         self.is_own(board) || self.boards.get(board).is_some_and(|board| board.listed().is_some())
     }
 
+    /// Tells whether the board runs a version with [`BoardList::PROTOCOL`].
+    pub fn claims_commands(&self, board: &str) -> bool {
+        let list = self.boards.get(board).and_then(|board| board.list.as_ref());
+        self.is_own(board) || list.is_some_and(BoardList::claims_commands)
+    }
+
     /// Is this the board of this server, whose devices are always known?
     pub fn is_own(&self, board: &str) -> bool {
         self.own.as_deref() == Some(board)
@@ -319,12 +325,12 @@ impl Device {
     }
 
     /// The command that the board has not taken into account, and its client. `acknowledges`: the board writes `reason` for each.
-    fn waiting(&self, acknowledges: bool) -> Option<(Level, String)> {
+    fn waiting(&self, acknowledges: bool) -> Option<(Action, String)> {
         let (revision, value) = self.set.as_ref()?;
         let seen = self.last.as_ref().map(|report| Revision(i64::try_from(report.set).unwrap_or(i64::MAX)));
         let is_seen = seen.is_some_and(|seen| seen >= *revision) || self.reason >= *revision;
         let is_clear = acknowledges || seen.is_some();
-        let level = Level::parse(value.trim()).filter(|_| is_clear && !is_seen)?;
+        let level = Action::parse(value).ok().filter(|_| is_clear && !is_seen)?;
         let by = self.asked.as_ref().filter(|(at, _)| at == revision).map(|(_, by)| by.clone());
         Some((level, by.unwrap_or_default()))
     }
@@ -351,6 +357,8 @@ fn of_report(report: &Report) -> State {
     State {
         kind: kind(&report.direction, &report.kind, &report.line),
         dims: report.dims,
+        momentary: report.momentary,
+        throttled: report.throttled,
         line: report.line.clone(),
         state: report.state.clone(),
         unit: report.unit.clone(),
@@ -369,6 +377,7 @@ impl State {
         State {
             kind: kind(&listed.direction, &listed.kind, &listed.line),
             dims: listed.dims,
+            momentary: listed.momentary,
             line: listed.line.clone(),
             state: UNKNOWN.to_owned(),
             unit: listed.unit.clone(),

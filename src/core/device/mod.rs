@@ -1,48 +1,42 @@
-//! Devices: the level of each output of this board, and its cause; and what is known of the devices of all boards.
+//! Devices without I/O: their keys and values, the controller of one board, and the view of all boards.
 //!
-//! ```text
-//!   keys of all boards, reports of this one --> House --> State: what commands, page, MQTT and pigpio's protocol show
-//! ```
+//! | key | value | written by |
+//! |---|---|---|
+//! | `devices/kitchen/lamp` | the state of the hardware | its board, on a lease |
+//! | `devices/kitchen/lamp/info` | a [`Report`] | its board, on the same lease |
+//! | `devices/kitchen/lamp/set` | an [`Action`] | clients; its board, to claim a command or to show the current intent |
+//! | `devices/kitchen/lamp/asked` | the client that wrote `set`, in the same revision | that client's server |
+//! | `devices/kitchen/lamp/reason` | what switched it last. While this is older than `set`, the command is new | its board |
+//! | `devices/kitchen/lamp/saved` | a [`controller::Saved`] | its board |
+//! | `devices/kitchen/lamp/wire/hall/button` | a [`Wire`] | clients |
+//! | `devices/kitchen` | a [`BoardList`] | the board |
 //!
-//! ```text
-//!   commands from the cluster: revisions of the key `set` --.
-//!   commands on this board, inputs that are wired ----------+--> Outputs --> each change of a level, with its cause
-//!   the time, the majority, the rules of each output -------'            '--> what `set` has to say, if that is something else
-//! ```
-//!
-//! - A revision of `set` is carried out once. Afterwards only a newer one, a command on this board, a wire or a rule changes the
-//!   level. What this board decides by itself is written into `set`, if that is unchanged, so that nothing switches back.
-//! - Without the majority, commands on this board still act. They are written into `set` once the majority is back, unless `set` has
-//!   changed meanwhile: then the cluster's command counts.
-//! - A failsafe replaces the level without a change of what is wanted. It ends with the next command, or once the majority has been
-//!   back for as long as the failsafe had waited.
-//! - A wire acts on presses that happen while it looks. One that switches its output too often is stopped, so that loops end, those
-//!   with real cables included.
-//!
-//! Not here: I/O, clocks, threads. The caller passes the time.
+//! [`controller`] decides what this board's devices do. [`remote`] follows a command for another board. [`House`] combines the keys of all
+//! boards into the [`State`] that the CLI, the web UI and MQTT show.
 
+mod action;
 mod closed;
+pub mod controller;
 mod house;
 mod level;
 mod name;
-mod output;
-mod outputs;
 mod overview;
+pub mod remote;
 mod report;
 mod rules;
 mod state;
+pub mod txn;
 mod wire;
 
 pub use self::{
+    action::{Action, Bias, parse_level},
     closed::{closed_to_delete, closed_to_write},
     house::{Changed, Fact, House},
     level::Level,
     name::{DEVICES, DeviceName, Part},
-    output::{Hold, Kept, SetKey, Share},
-    outputs::{Cause, News, Outputs},
     overview::{BoardOverview, Overview},
-    report::{BoardList, Listed, ListedLine, Report, UNKNOWN, direction},
+    report::{Answer, BoardList, Listed, ListedLine, Report, UNKNOWN, direction},
     rules::{Failsafe, Interlock, Rules},
     state::{Health, Kind, Label, State, Wanted},
-    wire::{Observation, Trigger, Wire},
+    wire::{IfUnknown, Trigger, Wire},
 };

@@ -26,6 +26,8 @@ pub enum Part {
     /// What the board has done with `set`.
     Reason,
     Info,
+    /// What the board restores after a restart.
+    Saved,
     /// What people call it.
     Label,
     /// The wire from this input.
@@ -52,6 +54,7 @@ impl DeviceName {
             Part::Press => format!("{DEVICES}{self}/press"),
             Part::Reason => format!("{DEVICES}{self}/reason"),
             Part::Info => format!("{DEVICES}{self}/info"),
+            Part::Saved => format!("{DEVICES}{self}/saved"),
             Part::Label => format!("{DEVICES}{self}/label"),
             Part::Wire(input) => format!("{DEVICES}{self}/wire/{input}"),
         };
@@ -69,6 +72,7 @@ impl DeviceName {
             Some((name, "press")) => (name, Part::Press),
             Some((name, "reason")) => (name, Part::Reason),
             Some((name, "info")) => (name, Part::Info),
+            Some((name, "saved")) => (name, Part::Saved),
             Some((name, "label")) => (name, Part::Label),
             Some((name, part)) => (name, Part::Wire(DeviceName::exact(part.strip_prefix("wire/")?)?)),
         };
@@ -97,6 +101,7 @@ mod tests {
             (Part::Press, "devices/kitchen/lamp/press"),
             (Part::Reason, "devices/kitchen/lamp/reason"),
             (Part::Info, "devices/kitchen/lamp/info"),
+            (Part::Saved, "devices/kitchen/lamp/saved"),
             (Part::Label, "devices/kitchen/lamp/label"),
             (wire, "devices/kitchen/lamp/wire/hall/button"),
         ] {

@@ -24,6 +24,8 @@ pub struct BoardOverview {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
     pub lines: Vec<ListedLine>,
+    /// See `BoardList::PROTOCOL`.
+    pub protocol: u64,
 }
 
 impl House {
@@ -31,7 +33,7 @@ impl House {
         let devices = self.devices().map(|(name, state)| (name.to_string(), state)).collect();
         let board = |(name, list): (&str, Option<&super::BoardList>)| {
             let list = list.cloned().unwrap_or_default();
-            (name.to_owned(), BoardOverview { host: list.host, lines: list.lines })
+            (name.to_owned(), BoardOverview { host: list.host, lines: list.lines, protocol: list.protocol })
         };
         Overview { devices, boards: self.boards().map(board).collect(), notes: Vec::new() }
     }

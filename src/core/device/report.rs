@@ -6,8 +6,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Level, Observation};
-
 /// In place of a state that the board does not know.
 pub const UNKNOWN: &str = "unknown";
 
@@ -28,16 +26,25 @@ pub struct Report {
     /// It has levels between off and on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dims: bool,
+    /// New: it is an output that only pulses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub momentary: bool,
     /// Empty: there is no such device, and `error` says why.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub line: String,
     /// How often an input has come on since its board started.
     #[serde(skip_serializing_if = "is_zero")]
     pub presses: u64,
+    /// New: counts the reports whose presses were old when they were published. Wires do not act on such presses.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub late: u64,
     pub changes: u64,
     /// The newest revision of `set` that was taken into account.
     #[serde(skip_serializing_if = "is_zero")]
     pub set: u64,
+    /// New: the results of commands, by their revision. Each result appears in at least one report.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub answers: BTreeMap<u64, Answer>,
     /// New: the level that is wanted, if the hardware has another one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wanted: String,
@@ -54,19 +61,37 @@ pub struct Report {
     pub cause: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// New: what is wrong beside the state, such as a wire that was stopped.
+    /// New: what is wrong beside the state, such as a wire that is ignored.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub note: String,
+    /// New: it changes so often that its reports or its wires are delayed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub throttled: bool,
     /// When the report was made, if the board knows the time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub time: String,
 }
 
-impl Report {
-    /// What a wire sees of an input. `None`: the input has no level now.
-    pub fn observation(&self) -> Option<Observation> {
-        let is_on = Level::parse(&self.state)?.is_on();
-        Some(Observation { is_on, presses: self.presses })
+/// The result of a command.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Answer {
+    Done,
+    /// The command will never take effect.
+    Failed(String),
+    /// The command may have taken effect, or may still do so.
+    Unknown(String),
+    /// The board cannot tell how old the command is, so it has dropped it. A client that still waits can send it again.
+    Late,
+}
+
+impl Answer {
+    pub fn error(&self) -> Option<&str> {
+        match self {
+            Answer::Done => None,
+            Answer::Failed(error) | Answer::Unknown(error) => Some(error),
+            Answer::Late => Some("the command arrived late, so it was dropped"),
+        }
     }
 }
 
@@ -84,6 +109,18 @@ pub struct BoardList {
     /// New. `None`: the board is of a released build, which does not list its devices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub devices: Option<BTreeMap<String, Listed>>,
+    /// New: [`BoardList::PROTOCOL`] of the board's version.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub protocol: u64,
+}
+
+impl BoardList {
+    /// 1: the board claims and answers commands, and supports timed commands, pulses and `if-unknown`.
+    pub const PROTOCOL: u64 = 1;
+
+    pub fn claims_commands(&self) -> bool {
+        self.protocol >= 1
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -110,6 +147,8 @@ pub struct Listed {
     pub unit: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dims: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub momentary: bool,
 }
 
 /// As reports and lists have it.

@@ -17,6 +17,10 @@ pub struct Rules {
     pub interlock: Option<Interlock>,
     /// While the board is cut off, it refuses commands from other machines: their right to it may have ended.
     pub is_shut_alone: bool,
+    /// The output is momentary: "on" is a pulse of this length.
+    pub pulse: Option<Duration>,
+    /// The output is driven when Solder starts, even if its level has not changed.
+    pub runs_at_startup: bool,
 }
 
 /// The level for when the board is cut off from the majority.
@@ -43,6 +47,8 @@ impl Default for Rules {
             on_max: None,
             interlock: None,
             is_shut_alone: false,
+            pulse: None,
+            runs_at_startup: true,
         }
     }
 }
@@ -60,12 +66,27 @@ impl Rules {
                 Err("an output with an interlock cannot have an 'on' as its failsafe")
             }
             (_, true) if self.initial.is_on() => Err("an output with an interlock cannot be on at the start"),
+            _ if self.pulse.is_some_and(|length| length.is_zero()) => {
+                Err("`pulse` is zero: write for example pulse = \"500ms\"")
+            }
+            _ if self.pulse.is_some() && (comes_on_by_itself || self.initial.is_on()) => {
+                Err("an output with `pulse` cannot have 'on' as its `initial` or `failsafe` level")
+            }
             _ => Ok(()),
         }
     }
 
-    /// A level that was wanted before the start may be out of date for outputs with a longest time on or an interlock.
+    pub fn safe_level(&self) -> Level {
+        self.failsafe.map_or(Level::OFF, |failsafe| failsafe.level)
+    }
+
+    /// Tells whether the output's safety always depends on a running process. It then goes to its safe level when Solder stops.
+    pub fn is_guarded(&self) -> bool {
+        self.failsafe.is_some() || self.on_max.is_some() || self.pulse.is_some()
+    }
+
+    /// Tells whether the output resumes its level after a restart. Other outputs never switch on by catching up.
     pub(super) fn restores(&self) -> bool {
-        self.is_restored && self.on_max.is_none() && self.interlock.is_none()
+        self.is_restored && self.on_max.is_none() && self.interlock.is_none() && self.pulse.is_none()
     }
 }

@@ -13,6 +13,12 @@ pub struct State {
     /// It has levels between off and on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dims: bool,
+    /// It is an output that only pulses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub momentary: bool,
+    /// It changes so often that its reports or its wires are delayed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub throttled: bool,
     pub line: String,
     /// What the hardware has: `on`, `off`, `40%`, a sensor's number, or `unknown`. Of a board that is away: what it had last, if this
     /// server has seen that.

@@ -1,8 +1,9 @@
-//! A wire: an input, of this board or another, that commands an output.
+//! A wire: an input on any board that switches an output. Its text form is the value of a `wire/` key.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
-use super::Level;
+use super::action::shown;
+use crate::input;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wire {
@@ -11,6 +12,8 @@ pub struct Wire {
     pub inverts: bool,
     /// After it has acted, the wire ignores the input for this time.
     pub debounce: Duration,
+    /// `None`: a follow wire keeps its level, and a hold wire treats the input as released.
+    pub if_unknown: Option<IfUnknown>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,103 +21,99 @@ pub enum Trigger {
     /// The output is on as long as the input is.
     #[default]
     Follow,
-    /// Each press switches the output over.
+    /// Each press toggles the output.
     Toggle,
-    /// A press switches the output on, and its end off again after this time.
+    /// The output is on during a press, and for this time after it.
     Hold(Duration),
 }
 
-/// What an input has published.
+/// What a wire does while its input has failed or is offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Observation {
-    pub is_on: bool,
-    /// How often the input has come on since its board started.
-    pub presses: u64,
+pub enum IfUnknown {
+    Off,
+    On,
+    Hold,
 }
 
-/// What a wire wants of its output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Order {
-    Level(Level),
-    Toggle,
-}
-
-/// A wire with what it has seen of its input.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Wired {
-    pub(super) wire: Wire,
-    /// `None`: nothing yet, so that nothing can be told to be new.
-    last: Option<Observation>,
-    /// The state of the input on which the wire has acted.
-    acted_on: bool,
-    deaf_until: Option<Duration>,
-    off_at: Option<Duration>,
-    /// It switched too often.
-    pub(super) is_stopped: bool,
-}
-
-impl Wired {
-    pub(super) fn new(wire: Wire) -> Wired {
-        Wired { wire, last: None, acted_on: false, deaf_until: None, off_at: None, is_stopped: false }
-    }
-
-    /// `is_live`: it has just happened. Otherwise it is history, which the wire only takes note of.
-    pub(super) fn observe(&mut self, now: Duration, seen: Observation, is_live: bool) -> Option<Order> {
-        let is_pressed = seen.is_on != self.wire.inverts;
-        let before = self.last.replace(seen);
-        // The count begins anew with the input's board.
-        let before = before.filter(|before| is_live && seen.presses >= before.presses);
-        let Some(before) = before else {
-            (self.acted_on, self.deaf_until, self.off_at) = (is_pressed, None, None);
-            return None;
-        };
-        if self.is_stopped || self.deaf_until.is_some_and(|until| now < until) {
-            return None;
+impl IfUnknown {
+    pub fn parse(text: &str) -> Result<IfUnknown, String> {
+        match input::bare(text).to_ascii_lowercase().as_str() {
+            "off" => Ok(IfUnknown::Off),
+            "on" => Ok(IfUnknown::On),
+            "hold" => Ok(IfUnknown::Hold),
+            other => Err(format!("{:?} is not valid for if-unknown: write off, on or hold", shown(other))),
         }
-        let presses = self.presses(seen) - self.presses(before);
-        self.act(now, is_pressed, presses)
     }
+}
 
-    fn act(&mut self, now: Duration, is_pressed: bool, presses: i64) -> Option<Order> {
-        if presses == 0 && is_pressed == self.acted_on {
-            return None;
-        }
-        let was_acted_on = std::mem::replace(&mut self.acted_on, is_pressed);
-        self.deaf_until = (!self.wire.debounce.is_zero()).then(|| now + self.wire.debounce);
-        match self.wire.trigger {
-            Trigger::Follow => (is_pressed != was_acted_on).then_some(Order::Level(is_pressed.into())),
-            // Two presses that arrive together switch over and back.
-            Trigger::Toggle => (presses % 2 == 1).then_some(Order::Toggle),
-            Trigger::Hold(time) => {
-                self.off_at = (!is_pressed).then(|| now + time);
-                (presses > 0).then_some(Order::Level(Level::ON))
+impl Wire {
+    /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `invert`, `debounce 20ms` and `if-unknown off`.
+    pub fn parse(given: &str) -> Result<Wire, String> {
+        let text = input::bare(given).to_ascii_lowercase();
+        let mut wire = Wire::default();
+        let mut words = text.split([' ', ',']).filter(|word| !word.is_empty());
+        while let Some(word) = words.next() {
+            let mut time = || {
+                let missing = || format!("{word} needs a time: write for example {word} 30s");
+                input::duration(&shown(words.next().ok_or_else(missing)?), input::SECOND)
+            };
+            match word {
+                "follow" => wire.trigger = Trigger::Follow,
+                "toggle" => wire.trigger = Trigger::Toggle,
+                "hold" => wire.trigger = Trigger::Hold(time()?),
+                "invert" => wire.inverts = true,
+                "debounce" => wire.debounce = time()?,
+                "if-unknown" => wire.if_unknown = Some(IfUnknown::parse(words.next().unwrap_or_default())?),
+                other => {
+                    return Err(format!(
+                        "a wire cannot {:?}: write follow, toggle or hold 30s, and invert, debounce 20ms or if-unknown off",
+                        shown(other)
+                    ));
+                }
             }
         }
-    }
-
-    /// How often the input was pressed, as the wire counts it.
-    fn presses(&self, seen: Observation) -> i64 {
-        let releases = if self.wire.inverts { i64::from(seen.is_on) } else { 0 };
-        i64::try_from(seen.presses).unwrap_or(i64::MAX) - releases
-    }
-
-    pub(super) fn next(&self) -> Option<Duration> {
-        [self.deaf_until, self.off_at].into_iter().flatten().min().filter(|_| !self.is_stopped)
-    }
-
-    /// Call it when `next` has come.
-    pub(super) fn tick(&mut self, now: Duration) -> Option<Order> {
-        if self.deaf_until.take_if(|until| *until <= now).is_some()
-            && let Some(seen) = self.last
-            && !matches!(self.wire.trigger, Trigger::Toggle)
-        {
-            // The input may have changed while the wire did not listen.
-            let is_pressed = seen.is_on != self.wire.inverts;
-            let presses = i64::from(is_pressed && !self.acted_on);
-            if let Some(order) = self.act(now, is_pressed, presses) {
-                return Some(order);
-            }
+        if wire.trigger == Trigger::Toggle && wire.if_unknown.is_some() {
+            return Err("a toggle wire acts only on presses: write it without if-unknown".to_owned());
         }
-        self.off_at.take_if(|at| *at <= now).map(|_| Order::Level(Level::OFF))
+        Ok(wire)
+    }
+}
+
+impl fmt::Display for Wire {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.trigger {
+            Trigger::Follow => f.write_str("follow")?,
+            Trigger::Toggle => f.write_str("toggle")?,
+            Trigger::Hold(time) => write!(f, "hold {}", input::write_duration(time))?,
+        }
+        if self.inverts {
+            f.write_str(" invert")?;
+        }
+        if !self.debounce.is_zero() {
+            write!(f, " debounce {}", input::write_duration(self.debounce))?;
+        }
+        f.write_str(match self.if_unknown {
+            None => "",
+            Some(IfUnknown::Off) => " if-unknown off",
+            Some(IfUnknown::On) => " if-unknown on",
+            Some(IfUnknown::Hold) => " if-unknown hold",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_form() {
+        for text in ["follow", "toggle invert", "hold 1m30s invert debounce 20ms", "follow if-unknown off"] {
+            assert_eq!(Wire::parse(text).map(|wire| wire.to_string()).as_deref(), Ok(text));
+        }
+        assert_eq!(Wire::parse("Toggle, debounce 1"), Wire::parse("toggle debounce 1s"));
+        assert_eq!(Wire::parse(""), Ok(Wire::default()));
+        for text in ["blink", "hold", "hold x", "toggle debounce", "if-unknown", "toggle if-unknown off"] {
+            assert!(Wire::parse(text).is_err_and(|error| error.contains("write")), "{text}");
+        }
     }
 }

@@ -38,9 +38,50 @@ pub enum Bug {
     RelayUncommitted,
     /// raft: a follower commits whatever a heartbeat names, and rollback detection compares only indexes.
     CommitUnmatched,
+    /// device: commands and telemetry of all devices share one budget.
+    SharedBudget,
+    /// device: a wire that switches too often stops for good, even while its output is on.
+    ThrottleLatches,
+    /// device: a timed "on" is saved as a plain "on".
+    TimedSavedAsOn,
+    /// device: after a restart, a wire ignores what its input did meanwhile.
+    WireForgets,
+    /// device: a restart restores the wanted level, although the board is still cut off.
+    RestartEndsFailsafe,
+    /// device: an interlock does not wait until the other output is confirmed off.
+    InterlockTrustsIntent,
+    /// device: a command that has failed remains the intent.
+    FailedCommandStays,
+    /// device: a board executes a command that its client may have withdrawn.
+    ActsWithoutClaim,
+    /// device: a clean stop switches nothing off.
+    StopLeavesOn,
+    /// device: no output is switched while a file is being written.
+    ControlWaitsForDisk,
+    /// device: a sensor that hangs keeps its last value.
+    SensorNeverExpires,
+    /// device: every report writes the state key.
+    StateWrittenTwice,
 }
 
 impl Bug {
+    /// The bugs that the simulator of devices must find.
+    pub const OF_DEVICES: [Bug; 12] = [
+        Bug::SharedBudget,
+        Bug::ThrottleLatches,
+        Bug::TimedSavedAsOn,
+        Bug::WireForgets,
+        Bug::RestartEndsFailsafe,
+        Bug::InterlockTrustsIntent,
+        Bug::FailedCommandStays,
+        Bug::ActsWithoutClaim,
+        Bug::StopLeavesOn,
+        Bug::ControlWaitsForDisk,
+        Bug::SensorNeverExpires,
+        Bug::StateWrittenTwice,
+    ];
+
+    /// The bugs that the simulator of the store must find.
     pub const ALL: [Bug; 17] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeSync,

@@ -20,7 +20,10 @@ use gpiocdev::{
 use super::{Change, InputLine, OutputLine, names};
 use crate::{
     device::{Level, ListedLine, direction},
-    devices::settings::{Bias, Device, Drive, Kind},
+    devices::{
+        Bias,
+        settings::{Device, Drive, Kind},
+    },
 };
 
 /// The kernel cuts the names of users after this.

@@ -12,10 +12,14 @@
 use std::{
     fs::File,
     io::{self, Read as _},
+    os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _},
     path::Path,
+    time::Instant,
 };
 
-use crate::input;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use crate::{devices::settings::FILE_TIME_LIMIT, input};
 
 /// More than any sensor says. The file may be something else.
 const FILE_BYTES_MAX: u64 = 4096;
@@ -70,7 +74,25 @@ pub(in crate::devices) fn measure(file: &Path, last: Option<f64>) -> Result<f64,
 /// In any encoding: the sign of degrees alone is no reason to refuse a number.
 fn read(file: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
-    File::open(file)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    let mut file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(file)?.take(FILE_BYTES_MAX);
+    let is_pipe = file.get_ref().metadata()?.file_type().is_fifo();
+    let deadline = Instant::now() + FILE_TIME_LIMIT;
+    // A pipe or a serial port that stays silent must not occupy this thread forever.
+    let wait = |file: &File| {
+        let timeout = Timespec::try_from(deadline.saturating_duration_since(Instant::now()))
+            .map_err(io::Error::other)?;
+        let ready = poll(&mut [PollFd::new(file, PollFlags::IN)], Some(&timeout))?;
+        if ready == 0 { Err(io::Error::from(io::ErrorKind::TimedOut)) } else { Ok(()) }
+    };
+    if is_pipe {
+        wait(file.get_ref())?;
+    }
+    while let Err(error) = file.read_to_end(&mut bytes) {
+        if error.kind() != io::ErrorKind::WouldBlock || Instant::now() > deadline {
+            return Err(error);
+        }
+        wait(file.get_ref())?;
+    }
     Ok(input::text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
 }
 

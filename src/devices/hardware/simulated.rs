@@ -11,7 +11,7 @@ use std::{
 use super::{Change, InputLine, OutputLine};
 use crate::{
     device::{Level, ListedLine, direction},
-    devices::settings::{Bias, Device},
+    devices::{Bias, settings::Device},
 };
 
 const LABEL: &str = "simulated";

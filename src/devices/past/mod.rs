@@ -25,7 +25,7 @@ use futures_lite::future::or;
 
 pub use self::series::{Change, Measured};
 use self::series::{Point, Series, What};
-use super::{handle::Handle, reporter::clock};
+use super::{agent::unix_time_of_zero, handle::Handle};
 
 /// In the data directory.
 const FOLDER: &str = "past";
@@ -101,7 +101,7 @@ impl Past {
 
     /// What has no date yet waits for it.
     async fn write(&self) {
-        let Some(zero_s) = clock(self.now()).zero_s else { return };
+        let Some(zero_s) = unix_time_of_zero(self.now()) else { return };
         let points = self.0.series.borrow_mut().take(zero_s);
         let folder = self.0.folder.clone();
         if let Err(error) = smol::unblock(move || files::append(&folder, &points)).await {
@@ -113,7 +113,7 @@ impl Past {
     pub async fn of(&self, device: &str, measured_s: i64) -> Told {
         let (folder, name) = (self.0.folder.clone(), device.to_owned());
         let mut told = smol::unblock(move || files::read(&folder, &name)).await;
-        if let Some(zero_s) = clock(self.now()).zero_s {
+        if let Some(zero_s) = unix_time_of_zero(self.now()) {
             self.0.series.borrow().tell(device, zero_s, &mut told);
             let now_s = zero_s + i64::try_from(self.now().as_secs()).unwrap_or_default();
             told.measured.retain(|(at_s, _)| *at_s >= now_s - measured_s);
@@ -126,7 +126,7 @@ impl Past {
 /// The end of the server is no reason to lose the last hour.
 impl Drop for Shared {
     fn drop(&mut self) {
-        let Some(zero_s) = clock(self.begun.elapsed()).zero_s else { return };
+        let Some(zero_s) = unix_time_of_zero(self.begun.elapsed()) else { return };
         let points = self.series.borrow_mut().take(zero_s);
         if let Err(error) = files::append(&self.folder, &points) {
             log::warn!("the last hour of this board's devices is not kept: {error}");

@@ -9,8 +9,8 @@ use std::{
 
 use super::{CHANGES_MAX, Told};
 use crate::{
+    device::controller::START,
     device::{Report, UNKNOWN},
-    devices::board::START,
 };
 
 /// An hour of a hundred sensors. A board that never learns the date keeps as much.

@@ -20,7 +20,7 @@ const BYTES_MAX: u64 = 8 << 20;
 impl Member {
     /// A range as this board's own store has it, with the newest revision there. Errors: also `RequestTooLarge`.
     pub async fn read_here(&self, range: KeyRange) -> Result<(Vec<RevRecord>, Revision), Error> {
-        self.read_here_at(range, Revision(0)).await
+        self.read_matching(range, Revision(0), |_| true).await
     }
 
     /// Does this member have a key in the range?
@@ -29,18 +29,20 @@ impl Member {
         Ok(self.range(request, true).await?.next().await?.rows.iter().next().is_some())
     }
 
-    /// The same as of an earlier revision; 0: as of now.
-    pub async fn read_here_at(
+    /// Like `read_here`, but keeps only matching keys, and reads at `revision` unless that is 0.
+    pub async fn read_matching(
         &self,
         range: KeyRange,
         revision: Revision,
+        matches: impl Fn(&[u8]) -> bool,
     ) -> Result<(Vec<RevRecord>, Revision), Error> {
         let request = RangeRequest { range: range.clone(), revision, ..RangeRequest::default() };
         let mut reader = self.range(request, true).await?;
         let (mut rows, revision, mut bytes) = (Vec::new(), reader.revision(), 0);
         loop {
             let slice = reader.next().await?;
-            bytes += slice.rows.iter().map(|row| row.weight_bytes()).sum::<u64>();
+            let matching = || slice.rows.iter().filter(|row| matches(row.key));
+            bytes += matching().map(|row| row.weight_bytes()).sum::<u64>();
             if bytes > BYTES_MAX {
                 log::warn!(
                     "the keys from {:?} on take more than {} MiB, which this board does not read at once: delete what is not needed",
@@ -49,19 +51,24 @@ impl Member {
                 );
                 return Err(Error::RequestTooLarge);
             }
-            rows.extend(slice.rows.iter().map(RevRecord::from));
+            rows.extend(matching().map(RevRecord::from));
             if slice.end.is_some() {
                 return Ok((rows, revision));
             }
         }
     }
 
-    /// The same, and a stream of all later changes.
+    /// Like `read_here`, with a stream of all later changes.
     pub async fn follow(&self, range: KeyRange) -> Result<(Vec<RevRecord>, WatchStream), Error> {
         let (rows, revision) = self.read_here(range.clone()).await?;
+        Ok((rows, self.watch_after(range, revision)?))
+    }
+
+    /// A stream of the changes after this revision.
+    pub fn watch_after(&self, range: KeyRange, revision: Revision) -> Result<WatchStream, Error> {
         let mut stream = self.watch_stream();
         stream.create(FOLLOWED, changes_after(range, revision))?;
-        Ok((rows, stream))
+        Ok(stream)
     }
 }
 

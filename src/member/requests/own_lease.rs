@@ -42,7 +42,8 @@ impl OwnLease {
     /// Grants or renews the lease if that is due. Without a leader it would only fail.
     pub fn start(&mut self) {
         if self.job.is_none() && Instant::now() >= self.due {
-            self.job = Some(Box::pin(keep(self.member.clone(), self.id, self.ttl)));
+            let (member, id, ttl) = (self.member.clone(), self.id, self.ttl);
+            self.job = Some(Box::pin(async move { member.keep_lease(id, ttl).await }));
         }
     }
 
@@ -81,10 +82,12 @@ impl OwnLease {
     }
 }
 
-async fn keep(member: Member, id: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
-    if let Some(id) = id {
-        let renewed = member.lease_keep_alive(id).await?;
-        return renewed.map(|_| id).ok_or(Error::LeaseNotFound);
+impl Member {
+    /// Renews a lease, or grants a new one.
+    pub async fn keep_lease(&self, id: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
+        match id {
+            Some(id) => self.lease_keep_alive(id).await?.map(|_| id).ok_or(Error::LeaseNotFound),
+            None => Ok(self.lease_grant(LeaseId::NONE, ttl.as_secs() as i64).await?.0),
+        }
     }
-    Ok(member.lease_grant(LeaseId::NONE, ttl.as_secs() as i64).await?.0)
 }

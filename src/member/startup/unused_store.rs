@@ -136,7 +136,7 @@ fn is_report(key: &[u8], board: &str) -> bool {
     }
     let is_list = || key.strip_prefix(DEVICES.as_bytes()) == Some(board.as_bytes());
     let is_of_device = |(device, part): (DeviceName, Part)| {
-        device.board == board && matches!(part, Part::State | Part::Info | Part::Reason)
+        device.board == board && matches!(part, Part::State | Part::Info | Part::Reason | Part::Saved)
     };
     is_list() || DeviceName::of_key(key).is_some_and(is_of_device)
 }

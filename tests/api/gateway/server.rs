@@ -114,7 +114,13 @@ impl Server {
                 let (services, requests) = services::Handle::new();
                 let names = Rc::new(services::OwnNames::default());
                 let settings = services::Settings::default();
-                let _services = inner.spawn(services::run(member.clone(), settings, folder, requests, names));
+                let _services = inner.spawn(services::run(
+                    solder::member::Cluster::new(&member),
+                    settings,
+                    folder,
+                    requests,
+                    names,
+                ));
                 let api = Rc::new(Api::new(member.clone(), options).with_services(services));
                 let _wear = inner.spawn(api::watch_wear(api.clone()));
                 let until = async move {

@@ -30,7 +30,7 @@ const SETTLED: Duration = Duration::from_secs(40);
 /// The same if a board is away, which shows when its lease has ended.
 const AWAY: Duration = Duration::from_secs(100);
 
-/// A wire that switches more often is stopped.
+/// Presses are this far apart, so that each is reported by itself.
 const PRESS_EVERY: Duration = Duration::from_millis(1200);
 
 /// So many steps may pass without a look at the views.
@@ -344,6 +344,15 @@ impl Run {
             if let Some(device) = self.model.boards[board].devices.get_mut(name) {
                 ["on", "off"].into_iter().for_each(|state| device.may_be(state));
             }
+        }
+        if does.is_empty() {
+            // A new follow wire takes the level of its button immediately.
+            let (board, name) = Model::split(&output);
+            self.model.boards[board]
+                .devices
+                .get_mut(name)
+                .into_iter()
+                .for_each(|device| device.may_be("off"));
         }
         match does {
             "--remove" => drop(self.model.wires.remove(&(output, input))),

@@ -40,6 +40,7 @@ function sinceLine(device) {
   if (isOld(device) && device.kind === "sensor") return `Last known${at ? ` ${at}` : ""}`;
   if (isOld(device)) return isKnown ? `Last known: ${word.toLowerCase()}${at ? ` since ${at}` : ""}` : `Not known: ${board} is off`;
   if (reason) return capital(reason);
+  if (device.throttled) return `${word}. Throttled: it changes too often`;
   return there([at ? `${word} since ${at}` : word, cause(device.by, board)]).join(", ");
 }
 
@@ -93,6 +94,7 @@ function control(device, className, picture) {
     return lines && lines.used.includes(device.line) && !isOld(device) ? button(device, "Press", "press") : null;
   }
   if (waits(device) && !isBusy(device)) return button(device, "Cancel", "cancel", `Cancel ${device.wanted.level}`);
+  if (device.momentary) return isOld(device) ? null : button(device, "Pulse", "pulse");
   if (device.health === "failed" || !device.isKnown) {
     if (device.wanted) return button(device, "Try again", device.wanted.level);
     return make("span", { class: "buttons" }, button(device, "Off", "off"), button(device, "On", "on"));
@@ -104,7 +106,7 @@ function control(device, className, picture) {
 }
 
 function slider(device) {
-  if (!device.dims || !device.isKnown || isOld(device) || device.wanted) return null;
+  if (!device.dims || device.momentary || !device.isKnown || isOld(device) || device.wanted) return null;
   const fill = () => level.style.setProperty("--level", level.value / 100);
   // A report that comes meanwhile does not take it from the finger.
   const hold = () => level.setAttribute("data-held", "");
@@ -158,7 +160,7 @@ export function row(device, open) {
   const look = lookOf(device);
   if (device.kind === "sensor" && device.isKnown) {
     const value = make("span", { class: "number" }, device.state.replace("-", "−"), make("small", {}, ` ${device.unit}`));
-    const side = isOld(device) ? about(device) : sparkline(device);
+    const side = isOld(device) || device.throttled ? about(device) : sparkline(device);
     return make("li", { class: "row sensor", "data-look": look }, words(device, open, side, value));
   }
   return make("li", { class: "row", "data-look": look }, ...there([words(device, open, about(device)), control(device, "switch"), slider(device), errorOf(device)]));

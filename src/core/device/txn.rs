@@ -5,16 +5,16 @@ use crate::types::{
     TxnOp, TxnRequest,
 };
 
-pub(super) fn put(key: Bytes, value: impl Into<Bytes>, lease: LeaseId) -> TxnOp {
+pub fn put(key: Bytes, value: impl Into<Bytes>, lease: LeaseId) -> TxnOp {
     TxnOp::Put(PutRequest { key, value: value.into(), lease, ..PutRequest::default() })
 }
 
-pub(super) fn delete(range: KeyRange) -> TxnOp {
+pub fn delete(range: KeyRange) -> TxnOp {
     TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false })
 }
 
 /// Has an effect if the key still has this revision. 0: if there still is no such key.
-pub(super) fn if_unchanged(key: Bytes, revision: Revision, success: Vec<TxnOp>) -> TxnRequest {
+pub fn if_unchanged(key: Bytes, revision: Revision, success: Vec<TxnOp>) -> TxnRequest {
     let (range, value) = (KeyRange::single(key), CompareValue::Mod(revision));
     let compare = Compare { range, result: CompareResult::Equal, value };
     TxnRequest { compare: vec![compare], success, failure: Vec::new() }

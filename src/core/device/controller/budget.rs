@@ -1,0 +1,81 @@
+//! A write budget that devices share, so that a noisy device throttles only itself.
+//!
+//! Each write adds to the debt of its device. The budget repays all debtors at the same rate. A device may write while its own debt
+//! is less than what is left of the burst. So one device can use at most half of the burst, two noisy ones a third each, and so on.
+//! There is always some left for a device that has been quiet.
+
+use std::{collections::BTreeMap, time::Duration};
+
+const DAY_S: f64 = 86_400.0;
+
+/// Avoids ever shorter waits as a debt approaches its limit.
+const WAIT_MIN: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(super) struct Budget {
+    bytes_per_s: f64,
+    burst_bytes: f64,
+    debts: BTreeMap<String, f64>,
+    repaid_at: Duration,
+}
+
+impl Budget {
+    pub(super) fn new(bytes_per_day: u64, burst_bytes: u64) -> Budget {
+        let (bytes_per_s, burst_bytes) = (bytes_per_day.max(1) as f64 / DAY_S, burst_bytes as f64);
+        Budget { bytes_per_s, burst_bytes, debts: BTreeMap::new(), repaid_at: Duration::ZERO }
+    }
+
+    /// Returns `now` if the device may write. Otherwise returns when to ask again.
+    pub(super) fn available_at(&mut self, now: Duration, name: &str) -> Duration {
+        self.repay(now);
+        let excess =
+            self.debts.get(name).unwrap_or(&0.0) + self.debts.values().sum::<f64>() - self.burst_bytes;
+        if excess < 0.0 {
+            return now;
+        }
+        // The excess falls fastest if this device is the only debtor, because its debt counts twice.
+        now + Duration::from_secs_f64((excess / (2.0 * self.bytes_per_s)).min(DAY_S)).max(WAIT_MIN)
+    }
+
+    pub(super) fn spend(&mut self, now: Duration, name: &str, bytes: u64) {
+        self.repay(now);
+        *self.debts.entry(name.to_owned()).or_default() += bytes as f64;
+    }
+
+    fn repay(&mut self, now: Duration) {
+        let mut left = now.saturating_sub(self.repaid_at).as_secs_f64() * self.bytes_per_s;
+        self.repaid_at = now;
+        while left > 0.0 && !self.debts.is_empty() {
+            let share = left / self.debts.len() as f64;
+            left = 0.0;
+            self.debts.retain(|_, debt| {
+                *debt -= share;
+                left -= debt.min(0.0);
+                *debt > 0.0
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn noisy_devices_stay_within_the_budget_and_leave_room_for_a_quiet_one() {
+        let (per_day, burst, block) = (4 << 20, 1 << 20, 4096);
+        let mut budget = Budget::new(per_day, burst);
+        let mut written = 0;
+        for now in (0..86_400).map(Duration::from_secs) {
+            let rings = now.as_secs() % 3600 < 10;
+            assert!(!rings || budget.available_at(now, "bell") == now, "the bell is throttled at {now:?}");
+            for name in ["gas", "water", "power"].into_iter().chain(rings.then_some("bell")) {
+                if budget.available_at(now, name) == now {
+                    budget.spend(now, name, block);
+                    written += block;
+                }
+            }
+        }
+        assert!((per_day..=per_day + burst).contains(&written), "{written}");
+    }
+}

@@ -1,0 +1,293 @@
+//! One device of this board: its configuration, its state, and its report.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{
+    driver::LINE_RETRY,
+    output::{Cause, Output, REPLACED},
+    publish::Clock,
+    saved::Saved,
+    sensor::{Sensor, SensorSpec},
+    timer::Backoff,
+};
+use crate::{
+    device::{Action, Answer, Bias, Level, Listed, Report, Rules, UNKNOWN, direction},
+    types::{Bugs, Bytes, Revision},
+};
+
+/// The most answers that wait to be published. Each has a client that waits for it.
+const ANSWERS_MAX: usize = 64;
+
+/// How long the first report of an output waits for its program, instead of calling the state unknown.
+const FIRST_RUN_WAIT: Duration = Duration::from_secs(15);
+
+/// What the controller needs to know about a device.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Spec {
+    pub line: String,
+    pub role: Role,
+    pub levels: Levels,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Role {
+    Input(Bias),
+    Output {
+        rules: Rules,
+        is_program: bool,
+    },
+    Sensor(SensorSpec),
+    /// A name that a client has used, although there is no such device. Its report holds the error.
+    Missing,
+}
+
+/// The levels that an output accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Levels {
+    OnOff,
+    /// Percentages are passed on, but user interfaces show no slider.
+    Unknown,
+    Dimmable,
+}
+
+/// How soon a change must reach the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Urgency {
+    /// It waits for the report budget.
+    Telemetry,
+    /// Other devices or a restart depend on it, so it may also use the allowance for control traffic.
+    Control,
+    /// A client has caused it and waits for it. No budget applies.
+    Immediate,
+}
+
+pub(super) struct Device {
+    pub(super) spec: Spec,
+    pub(super) status: Status,
+    pub(super) input: Input,
+    pub(super) output: Option<Output>,
+    pub(super) sensor: Option<Sensor>,
+    pub(super) mailbox: Mailbox,
+    pub(super) outbox: Outbox,
+    /// What must survive a restart.
+    pub(super) saved: Saved,
+    /// `Output::decisions` when `saved` was last updated.
+    pub(super) saved_decisions: u64,
+    pub(super) is_changed: bool,
+}
+
+/// What the report says.
+#[derive(Default)]
+pub(super) struct Status {
+    pub(super) level: Option<Level>,
+    pub(super) measurement: Option<String>,
+    pub(super) since: Duration,
+    by: String,
+    pub(super) presses: u64,
+    pub(super) changes: u64,
+    /// Why the hardware cannot be used.
+    pub(super) fault: Option<String>,
+    /// Why the last command failed.
+    pub(super) error: Option<String>,
+    /// Why wires are ignored, by input.
+    pub(super) notes: BTreeMap<String, String>,
+    /// The level that an output does not have yet, and why.
+    pub(super) pending: Option<(Level, &'static str)>,
+    /// When a budget or rate limit last delayed the device.
+    pub(super) throttled_at: Option<Duration>,
+}
+
+pub(super) struct Input {
+    pub(super) open_at: Option<Duration>,
+    pub(super) backoff: Backoff,
+    /// The time of the oldest edge that the cluster does not have.
+    pub(super) unpublished_since: Option<Duration>,
+    /// See `Report::late`.
+    pub(super) late_reports: u64,
+    /// A client holds the simulated input down.
+    pub(super) is_played: bool,
+}
+
+/// The progress of commands in the key `set`.
+#[derive(Default)]
+pub(super) struct Mailbox {
+    /// The last revision of `set` that was taken up.
+    pub(super) received: Revision,
+    /// The last revision of `set` or `press` that has a result.
+    pub(super) answered: Revision,
+    pub(super) claim: Option<Claim>,
+    /// Answers that the cluster does not have yet.
+    pub(super) answers: BTreeMap<u64, Answer>,
+}
+
+/// A command that starts once this board has rewritten `set`.
+pub(super) struct Claim {
+    pub(super) revision: Revision,
+    pub(super) action: Action,
+    pub(super) cause: Cause,
+    pub(super) received_at: Duration,
+    /// Identical commands that this one has overwritten. They share its result.
+    pub(super) twins: Vec<Revision>,
+}
+
+#[derive(Default)]
+pub(super) struct Outbox {
+    pub(super) due: Option<Urgency>,
+    /// The urgency of a report that was sent, but has not come back through the watch.
+    pub(super) in_flight: Option<Urgency>,
+    /// The last report that was sent, and its bytes.
+    pub(super) sent: Option<(Report, Bytes)>,
+    /// The count of presses in the cluster.
+    pub(super) published_presses: u64,
+    /// Delays all reports except immediate ones.
+    pub(super) not_before: Duration,
+    /// Delays all reports.
+    pub(super) quiet_until: Duration,
+}
+
+impl Device {
+    pub(super) fn new(now: Duration, spec: Spec, has_synced: bool, bugs: Bugs) -> Device {
+        let (mut output, mut sensor, mut open_at, mut quiet_until) = (None, None, None, now);
+        match &spec.role {
+            Role::Input(_) => open_at = Some(now),
+            Role::Output { rules, is_program } => {
+                output = Some(Output::new(now, rules.clone(), *is_program, has_synced, bugs));
+                if *is_program && rules.runs_at_startup {
+                    quiet_until += FIRST_RUN_WAIT;
+                }
+            }
+            Role::Sensor(spec) => sensor = Some(Sensor::new(now, spec.clone())),
+            Role::Missing => {}
+        }
+        Device {
+            spec,
+            status: Status::default(),
+            input: Input {
+                open_at,
+                backoff: LINE_RETRY,
+                unpublished_since: None,
+                late_reports: 0,
+                is_played: false,
+            },
+            output,
+            sensor,
+            mailbox: Mailbox::default(),
+            outbox: Outbox { due: Some(Urgency::Immediate), quiet_until, ..Outbox::default() },
+            saved: Saved::default(),
+            saved_decisions: 0,
+            is_changed: true,
+        }
+    }
+
+    /// Continues the conversation with clients after a free line has changed its direction.
+    pub(super) fn take_over(&mut self, previous: Device) {
+        self.mailbox = Mailbox { claim: None, ..previous.mailbox };
+        self.input.late_reports = previous.input.late_reports + 1;
+        self.saved.version = previous.saved.version;
+        // A program that keeps reconfiguring a line must not get around the budgets.
+        self.outbox.due = previous.outbox.due.max(Some(Urgency::Control));
+    }
+
+    pub(super) fn is_input(&self) -> bool {
+        matches!(self.spec.role, Role::Input(_))
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.spec.role != Role::Missing
+    }
+
+    pub(super) fn changed(&mut self, urgency: Urgency) {
+        self.outbox.due = self.outbox.due.max(Some(urgency));
+        self.is_changed = true;
+    }
+
+    pub(super) fn set_level(&mut self, now: Duration, level: Level, by: &str) {
+        let status = &mut self.status;
+        let before = status.level.replace(level);
+        if before != Some(level) {
+            (status.since, status.by) = (now, by.to_owned());
+            status.changes += u64::from(before.is_some());
+        }
+        if status.fault.take().is_some() || before != Some(level) {
+            self.changed(Urgency::Control);
+        }
+    }
+
+    /// The hardware cannot be used, so its state is unknown. A program keeps its last confirmed level.
+    pub(super) fn fail(&mut self, board: &str, name: &str, fault: String) {
+        if self.status.fault.as_ref() == Some(&fault) {
+            return;
+        }
+        log::warn!("device {board}/{name}: {fault}");
+        let urgency =
+            if self.status.fault.replace(fault).is_none() { Urgency::Control } else { Urgency::Telemetry };
+        if !matches!(self.spec.role, Role::Output { is_program: true, .. }) {
+            (self.status.level, self.status.measurement, self.status.by) = Default::default();
+        }
+        self.changed(urgency);
+    }
+
+    /// Records the result of the command or press in this revision.
+    pub(super) fn answer(&mut self, revision: Revision, answer: Answer) {
+        if revision >= self.mailbox.answered {
+            // A command that was late or was replaced says nothing about the device.
+            self.status.error = answer
+                .error()
+                .filter(|error| answer != Answer::Late && *error != REPLACED)
+                .map(str::to_owned);
+            self.mailbox.answered = revision;
+        }
+        if self.mailbox.answers.len() >= ANSWERS_MAX {
+            self.mailbox.answers.pop_first();
+        }
+        self.mailbox.answers.insert(revision.0.unsigned_abs(), answer);
+        self.outbox.quiet_until = Duration::ZERO;
+        self.changed(Urgency::Immediate);
+    }
+
+    pub(super) fn listed(&self) -> Listed {
+        let (kind, unit) = match &self.spec.role {
+            Role::Sensor(sensor) => ("sensor".to_owned(), sensor.unit.clone()),
+            _ => Default::default(),
+        };
+        Listed {
+            line: self.spec.line.clone(),
+            direction: direction(self.output.is_some()),
+            kind,
+            unit,
+            dims: self.spec.levels == Levels::Dimmable,
+            momentary: self.output.as_ref().is_some_and(|output| output.rules.pulse.is_some()),
+        }
+    }
+
+    pub(super) fn report(&self, now: Duration, clock: Clock) -> Report {
+        let status = &self.status;
+        let Listed { line, direction, kind, unit, dims, momentary } = self.listed();
+        let state = status.measurement.clone().or(status.level.map(|level| level.to_string()));
+        let (wanted, why) =
+            status.pending.map(|(level, why)| (level.to_string(), why.to_owned())).unwrap_or_default();
+        Report {
+            since: if state.is_some() { clock.utc(status.since) } else { String::new() },
+            state: state.unwrap_or_else(|| UNKNOWN.to_owned()),
+            line,
+            direction,
+            kind,
+            unit,
+            dims,
+            momentary,
+            presses: status.presses,
+            late: self.input.late_reports,
+            changes: status.changes,
+            set: self.mailbox.answered.0.unsigned_abs(),
+            answers: self.mailbox.answers.clone(),
+            wanted,
+            why,
+            by: status.by.clone(),
+            cause: self.output.as_ref().map(|output| output.cause().description()).unwrap_or_default(),
+            error: status.fault.clone().or_else(|| status.error.clone()).unwrap_or_default(),
+            note: status.notes.values().cloned().collect::<Vec<_>>().join("; "),
+            throttled: status.throttled_at.is_some(),
+            time: clock.utc(now),
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Follows the keys under `devices/`, and passes their changes on to commands, wires and reports.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use super::{
+    Controller, SyncState,
+    device::{Device, Urgency},
+    saved::SavedOutputs,
+    source::{Observation, Source},
+};
+use crate::{
+    device::{DEVICES, DeviceName, Level, Part, Report, Wire, parse_level},
+    store::RevRecord,
+    types::{Bytes, Revision},
+};
+
+/// Keys are tracked for this many names that are not devices.
+const STRAY_NAMES_MAX: usize = 256;
+
+/// This board's keys, as the cluster has them.
+#[derive(Default)]
+pub(super) struct Keys {
+    pub(super) rows: BTreeMap<String, BTreeMap<Part, RevRecord>>,
+    /// The parsed values of the `saved` keys.
+    pub(super) saved: SavedOutputs,
+    pub(super) list: Option<Bytes>,
+    /// Wires from this board to other boards: the input's name, and the output.
+    feeds: BTreeSet<(String, DeviceName)>,
+}
+
+impl Keys {
+    pub(super) fn get(&self, name: &str, part: &Part) -> Option<&RevRecord> {
+        self.rows.get(name)?.get(part)
+    }
+
+    /// The mod revision of a key, or 0 if it does not exist.
+    pub(super) fn revision(&self, name: &str, part: &Part) -> Revision {
+        self.get(name, part).map_or(Revision(0), |row| row.rev.main)
+    }
+
+    pub(super) fn text(&self, name: &str, part: &Part) -> Option<String> {
+        self.get(name, part).map(|row| String::from_utf8_lossy(&row.value).into_owned())
+    }
+
+    pub(super) fn saved_version(&self, name: &str) -> u64 {
+        self.saved.get(name).map_or(0, |saved| saved.version)
+    }
+
+    /// Tells whether `set` holds a command that the board has not acknowledged. The board writes `reason` with or after `set`.
+    pub(super) fn has_new_command(&self, name: &str) -> bool {
+        self.revision(name, &Part::Set) > self.revision(name, &Part::Reason)
+    }
+
+    pub(super) fn is_leased(&self, name: &str, part: &Part) -> bool {
+        self.get(name, part).is_some_and(|row| !row.lease.is_none())
+    }
+
+    /// The name of the client that wrote `set`.
+    pub(super) fn client(&self, name: &str) -> String {
+        let is_current = self.revision(name, &Part::Asked) == self.revision(name, &Part::Set);
+        self.text(name, &Part::Asked).filter(|_| is_current).unwrap_or_else(|| "a client".to_owned())
+    }
+}
+
+/// Tells whether the controller of `board` needs this key. It also needs the `info` keys of [`wired_inputs`].
+pub fn is_relevant(board: &str, key: &[u8]) -> bool {
+    match DeviceName::of_key(key) {
+        Some((_, Part::Wire(input))) if input.board == board => true,
+        Some((device, part)) => device.board == board && part != Part::Label,
+        None => key.strip_prefix(DEVICES.as_bytes()) == Some(board.as_bytes()),
+    }
+}
+
+/// The inputs of other boards that these rows wire to outputs of `board`.
+pub fn wired_inputs(board: &str, rows: &[RevRecord]) -> BTreeSet<DeviceName> {
+    let input = |row: &RevRecord| match DeviceName::of_key(&row.key)? {
+        (output, Part::Wire(input)) if output.board == board && input.board != board => Some(input),
+        _ => None,
+    };
+    rows.iter().filter_map(input).collect()
+}
+
+fn observation(row: &RevRecord) -> Option<Observation> {
+    let report: Report = serde_json::from_slice(&row.value).ok().filter(|_| !row.tombstone)?;
+    let is_on = Level::parse(&report.state)?.is_on();
+    Some(Observation { is_on, presses: report.presses, series: (row.lease.0, report.late) })
+}
+
+impl Controller {
+    /// Updates `keys`. Returns the device and part, unless the row needs no further attention.
+    fn store(&mut self, row: &RevRecord) -> Option<(DeviceName, Part)> {
+        let (keys, board) = (&mut self.keys, &self.config.board);
+        let Some((device, part)) = DeviceName::of_key(&row.key) else {
+            if is_relevant(board, &row.key) {
+                keys.list = (!row.tombstone).then(|| row.value.clone());
+            }
+            return None;
+        };
+        match &part {
+            Part::Wire(input) if device.board != *board && input.board == *board => {
+                let feed = (input.name.clone(), device);
+                _ = if row.tombstone { keys.feeds.remove(&feed) } else { keys.feeds.insert(feed) };
+                return None;
+            }
+            _ if device.board != *board => return (part == Part::Info).then_some((device, part)),
+            Part::Label => return None,
+            Part::Saved => match serde_json::from_slice(&row.value).ok().filter(|_| !row.tombstone) {
+                Some(saved) => drop(keys.saved.insert(device.name.clone(), saved)),
+                None => drop(keys.saved.remove(&device.name)),
+            },
+            _ => {}
+        }
+        let is_known = keys.rows.contains_key(&device.name)
+            || self.devices.contains_key(&device.name)
+            || self.config.list.lines.iter().any(|line| line.name == device.name);
+        if !is_known && keys.rows.len() >= self.devices.len() + STRAY_NAMES_MAX {
+            return None;
+        }
+        let rows = keys.rows.entry(device.name.clone()).or_default();
+        _ = if row.tombstone { rows.remove(&part) } else { rows.insert(part.clone(), row.clone()) };
+        if rows.is_empty() {
+            keys.rows.remove(&device.name);
+        }
+        Some((device, part))
+    }
+
+    pub(super) fn load(&mut self, now: Duration, rows: &[RevRecord]) {
+        self.keys = Keys::default();
+        rows.iter().for_each(|row| drop(self.store(row)));
+        for name in self.devices.keys().cloned().collect::<Vec<_>>() {
+            self.connect_wires(now, &name);
+        }
+    }
+
+    pub(super) fn feeds_remote_wire(&self, input: &str) -> bool {
+        self.keys.feeds.iter().any(|(name, _)| name == input)
+    }
+
+    /// Gives a device the wires that its keys name.
+    pub(super) fn connect_wires(&mut self, now: Duration, name: &str) {
+        let Some(device) = self.devices.get_mut(name).filter(|_| !self.is_stopping) else { return };
+        let (mut wires, mut notes, mut added) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        for (part, row) in self.keys.rows.get(name).into_iter().flatten() {
+            let Part::Wire(input) = part else { continue };
+            let wire = Wire::parse(&String::from_utf8_lossy(&row.value));
+            match wire.and_then(|wire| {
+                device.output.as_ref().map(|_| wire).ok_or("this is not an output".to_owned())
+            }) {
+                Ok(wire) => drop(wires.insert(input, (wire, row.rev.main))),
+                Err(error) => drop(
+                    notes.insert(input.to_string(), format!("the wire from {input} is ignored: {error}")),
+                ),
+            }
+        }
+        if device.status.notes != notes {
+            device.status.notes = notes;
+            device.changed(Urgency::Control);
+        }
+        let Some(output) = &mut device.output else { return };
+        output.sources.retain(|input, source| wires.get(input).is_some_and(|(wire, _)| *wire == source.wire));
+        for (input, (wire, revision)) in wires {
+            output.sources.entry(input.clone()).or_insert_with(|| {
+                added.push(input.clone());
+                let mut source = Source::new(wire);
+                source.is_overridden = revision < self.keys.revision(name, &Part::Set);
+                source
+            });
+        }
+        for input in added {
+            if input.board != self.config.board {
+                // The report of the input has to be read first.
+                if self.link.sync == SyncState::Done {
+                    self.link.sync = SyncState::Needed;
+                }
+            } else if self.devices.get(&input.name).is_none_or(|device| device.input.open_at != Some(now)) {
+                self.observe_own(now, &input);
+            }
+        }
+    }
+
+    /// Passes the state of an input of this board to its wires, also if there is no such input.
+    pub(super) fn observe_own(&mut self, now: Duration, input: &DeviceName) {
+        match self.devices.get(&input.name).is_some_and(Device::is_input) {
+            true => self.observe_local(now, &input.name, false),
+            false if self.link.has_synced => self.observe(now, input, None, false),
+            false => {}
+        }
+    }
+
+    /// The result of [`Effect::Sync`].
+    pub fn synced(&mut self, now: Duration, rows: &[RevRecord]) {
+        self.detect_stall(now);
+        if self.link.sync != SyncState::Running || self.is_stopping {
+            return;
+        }
+        let is_late = std::mem::take(&mut self.link.is_late);
+        let played: BTreeMap<String, Revision> = self
+            .keys
+            .rows
+            .keys()
+            .map(|name| (name.clone(), self.keys.revision(name, &Part::Press)))
+            .collect();
+        self.load(now, rows);
+        if !self.link.has_synced {
+            self.finish_startup(now);
+        }
+        // Changes apply in the order in which they were made, so that the latest one wins.
+        let mut changes: Vec<&RevRecord> = rows.iter().collect();
+        changes.sort_by_key(|row| row.rev);
+        let mut unknown: BTreeSet<DeviceName> = self.remote_inputs().into_iter().collect();
+        for row in changes {
+            match DeviceName::of_key(&row.key) {
+                Some((device, Part::Info)) if unknown.remove(&device) => {
+                    self.observe(now, &device, observation(row), !is_late)
+                }
+                Some((device, _)) if device.board != self.config.board => {}
+                Some((device, Part::Set)) => self.read_mailbox(now, &device.name, is_late),
+                Some((device, Part::Press))
+                    if !is_late && played.get(&device.name) != Some(&row.rev.main) =>
+                {
+                    self.read_press(now, &device.name)
+                }
+                _ => {}
+            }
+        }
+        unknown.iter().for_each(|input| self.observe(now, input, None, false));
+        self.link.sync = SyncState::Done;
+        self.retry_writes();
+        for name in self.devices.keys().cloned().collect::<Vec<_>>() {
+            self.read_mailbox(now, &name, is_late);
+            if self.keys.text(&name, &Part::Press).is_none_or(|text| parse_level(&text) == Ok(Level::OFF)) {
+                self.release(&name);
+            }
+            self.check_report(now, &name);
+        }
+    }
+
+    /// Changes that the watch has delivered, in order. Rows that are not relevant are ignored.
+    pub fn keys_changed(&mut self, now: Duration, rows: &[RevRecord]) {
+        self.detect_stall(now);
+        for (at, row) in rows.iter().enumerate() {
+            if self.link.sync != SyncState::Done {
+                return;
+            }
+            let Some((device, part)) = self.store(row) else { continue };
+            let is_withdrawn = || rows[at..].iter().any(|later| later.tombstone && later.key == row.key);
+            let name = &device.name;
+            match part {
+                _ if device.board != self.config.board => {
+                    let mut outputs = self.devices.values().filter_map(|device| device.output.as_ref());
+                    if outputs.any(|output| output.sources.contains_key(&device)) {
+                        self.observe(now, &device, observation(row), true);
+                    }
+                    continue;
+                }
+                Part::Set => self.read_mailbox(now, name, false),
+                Part::Press if row.tombstone => self.release(name),
+                Part::Press if !is_withdrawn() => self.read_press(now, name),
+                Part::Wire(_) => self.connect_wires(now, name),
+                Part::Info => self.report_arrived(name),
+                _ => {}
+            }
+            self.check_report(now, name);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The state of outputs that survives a restart. It is kept in up to three places, and the highest version wins:
+//!
+//! | place | written | survives |
+//! |---|---|---|
+//! | the key `saved` | with each report | everything |
+//! | a durable file | when the cluster does not take the state in time | a power cut |
+//! | a file that is never synced | after each change | a crash |
+//!
+//! The last file exists because a board's own store may lack its latest writes just after a crash. It also tells the systemd unit which
+//! outputs had a running deadline.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Controller, Effect,
+    device::{Device, Urgency},
+    timer::Timer,
+};
+use crate::device::Level;
+
+/// Decisions made before the board has reached the cluster must outrank versions that it has not seen yet.
+pub(super) const UNSYNCED_VERSION_STEP: u64 = 1 << 24;
+
+/// Changes that no client waits for are written to the durable file once the cluster has lacked them for this long.
+const UNSHARED_TIMEOUT: Duration = Duration::from_secs(2);
+
+const SAVE_INTERVAL: Duration = Duration::from_millis(50);
+const RETRY: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Saved {
+    /// The level to restore. It is "off" while a deadline is running.
+    pub millionths: u32,
+    /// A deadline is running.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub timed: bool,
+    /// The last revision of `set` that has a result.
+    pub seen: i64,
+    /// Grows with each change. Files of older versions have none.
+    pub version: u64,
+    /// The revision of `set` that this write has claimed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimed: Option<i64>,
+    /// What each wire wanted last, by input.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub wires: BTreeMap<String, bool>,
+}
+
+/// By device name.
+pub type SavedOutputs = BTreeMap<String, Saved>;
+
+impl Saved {
+    pub fn level(&self) -> Level {
+        Level::millionths(self.millionths)
+    }
+}
+
+type Versions = BTreeMap<String, u64>;
+
+#[derive(Default)]
+pub(super) struct Persistence {
+    /// What the durable file holds.
+    durable: Versions,
+    /// A save is running. It writes these versions to the durable file, if any.
+    running: Option<Option<Versions>>,
+    is_dirty: bool,
+    /// A client waits for the durable file.
+    is_required: bool,
+    /// When an output's state last changed while the cluster and the durable file had all earlier changes.
+    changed_at: Option<Duration>,
+    not_before: Duration,
+    pub(super) failed_at: Option<Duration>,
+}
+
+impl Persistence {
+    pub(super) fn new(durable: &SavedOutputs) -> Persistence {
+        Persistence { durable: versions(durable), is_dirty: true, ..Persistence::default() }
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Gives the state of an output a new version if it has changed.
+    pub(super) fn update(&mut self, now: Duration, device: &mut Device, has_synced: bool) {
+        let Some(output) = &device.output else { return };
+        let is_decision =
+            std::mem::replace(&mut device.saved_decisions, output.decisions) != output.decisions;
+        let mut saved =
+            Saved { seen: device.mailbox.answered.0, version: device.saved.version, ..output.to_saved() };
+        if is_decision || saved != device.saved {
+            // Without a decision, the state follows from what was restored. A newer version in the cluster is then better.
+            if has_synced || is_decision {
+                saved.version += if has_synced { 1 } else { UNSYNCED_VERSION_STEP };
+            }
+            // `solder fail-safe` must know of a new deadline, even if the process dies right now.
+            if saved.timed && !device.saved.timed {
+                self.not_before = now;
+            }
+            device.saved = saved;
+            device.changed(Urgency::Control);
+            self.is_dirty = true;
+            self.changed_at.get_or_insert(now);
+        }
+    }
+
+    /// Tells whether the durable file has this version, and requests it otherwise.
+    pub(super) fn require(&mut self, name: &str, version: u64) -> bool {
+        let is_there = |versions: &Versions| versions.get(name) >= Some(&version);
+        self.is_required |= !is_there(&self.durable) && !self.running.iter().flatten().any(is_there);
+        is_there(&self.durable)
+    }
+}
+
+fn versions(outputs: &SavedOutputs) -> Versions {
+    outputs.iter().map(|(name, saved)| (name.clone(), saved.version)).collect()
+}
+
+impl Controller {
+    pub(super) fn poll_persistence(&mut self, timer: &mut Timer) {
+        if self.persistence.is_busy() {
+            return;
+        }
+        let durable = self.next_durable(timer);
+        let is_urgent = self.is_stopping || durable.is_some();
+        if durable.is_none() && !self.persistence.is_dirty
+            || !is_urgent && !timer.is_due(self.persistence.not_before)
+        {
+            return;
+        }
+        let outputs = self.devices.iter().filter(|(_, device)| device.output.is_some());
+        let all = outputs.map(|(name, device)| (name.clone(), device.saved.clone())).collect();
+        let persistence = &mut self.persistence;
+        persistence.running = Some(durable.as_ref().map(versions));
+        (persistence.is_dirty, persistence.not_before) = (false, timer.now + SAVE_INTERVAL);
+        self.effects.push(Effect::Save { all, durable });
+    }
+
+    /// Returns the new content of the durable file, if it must be written now.
+    fn next_durable(&mut self, timer: &mut Timer) -> Option<SavedOutputs> {
+        if self.persistence.changed_at.is_none() && self.persistence.durable.is_empty() {
+            return None;
+        }
+        let is_unshared = |(name, device): &(&String, &Device)| {
+            let shared = self.keys.saved_version(name);
+            let was_unshared = !self.link.has_synced && self.persistence.durable.contains_key(*name);
+            device.output.as_ref().is_some_and(|output| output.rules.restores())
+                && (device.saved.version > shared || was_unshared)
+        };
+        let unshared = self.devices.iter().filter(is_unshared);
+        let is_blinking = unshared.clone().all(|(_, device)| !timer.is_due(device.outbox.quiet_until));
+        let unshared: SavedOutputs =
+            unshared.map(|(name, device)| (name.clone(), device.saved.clone())).collect();
+        let persistence = &mut self.persistence;
+        let is_required = std::mem::take(&mut persistence.is_required);
+        if versions(&unshared) == persistence.durable {
+            persistence.changed_at = None;
+            return None;
+        }
+        if !is_required && persistence.failed_at.is_some_and(|at| !timer.is_due(at + RETRY)) {
+            return None;
+        }
+        // With a quorum, only the budget keeps changes from the cluster. Writing them here instead would defeat it.
+        let is_awaited = is_required || self.is_stopping || unshared.is_empty();
+        let since = *persistence.changed_at.get_or_insert(timer.now);
+        let is_overdue = !self.link.has_quorum && !is_blinking && timer.is_due(since + UNSHARED_TIMEOUT);
+        if !(is_awaited || is_overdue && self.publisher.may_write_file(timer)) {
+            return None;
+        }
+        persistence.changed_at = None;
+        Some(unshared)
+    }
+
+    /// [`Effect::Save`] has finished. An error refers to the durable file.
+    pub fn saved(&mut self, now: Duration, result: Result<(), String>) {
+        let persistence = &mut self.persistence;
+        let Some(written) = persistence.running.take().flatten() else { return };
+        match result {
+            Ok(()) => (persistence.durable, persistence.failed_at) = (written, None),
+            Err(error) => {
+                if persistence.failed_at.replace(now).is_none() {
+                    log::error!("{error}. Local changes of outputs may be lost in a power cut");
+                }
+                persistence.changed_at.get_or_insert(now);
+            }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! When sensors are read, and when their values expire.
+
+use std::time::Duration;
+
+use super::{Controller, Effect, device::Urgency, timer::Timer};
+use crate::types::Bug;
+
+/// A value expires after this many intervals without a successful read, unless one read may take longer than that.
+const STALE_INTERVALS: u32 = 3;
+
+/// Sensors on one bus wait for each other anyway, and a small board has memory for only a few interpreters.
+const FILE_READS_MAX: usize = 1;
+const PROGRAM_READS_MAX: usize = 4;
+
+/// A read that takes longer than this no longer counts towards those limits, so a hanging sensor does not block the others.
+const SLOT_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct SensorSpec {
+    pub unit: String,
+    pub interval: Duration,
+    /// How long one read may take.
+    pub time_limit: Duration,
+    /// Smaller changes are not published.
+    pub change: f64,
+    pub is_program: bool,
+}
+
+pub(super) struct Sensor {
+    spec: SensorSpec,
+    due: Duration,
+    reading_since: Option<Duration>,
+    last_success: Duration,
+    published: Option<f64>,
+}
+
+impl Sensor {
+    pub(super) fn new(now: Duration, spec: SensorSpec) -> Sensor {
+        Sensor { spec, due: now, reading_since: None, last_success: now, published: None }
+    }
+
+    fn lifetime(&self) -> Duration {
+        (STALE_INTERVALS * self.spec.interval).max(self.spec.interval + self.spec.time_limit)
+    }
+}
+
+/// Drops digits that no sensor has, so that numbers that look the same are equal. Zero loses its sign.
+fn rounded(value: f64) -> f64 {
+    (value * 1e6).round() / 1e6 + 0.0
+}
+
+impl Controller {
+    pub(super) fn poll_sensors(&mut self, timer: &mut Timer) {
+        for (name, device) in &mut self.devices {
+            let Some(sensor) = device.sensor.as_mut().filter(|_| device.status.fault.is_none()) else {
+                continue;
+            };
+            if timer.is_due(sensor.last_success + sensor.lifetime())
+                && !self.config.bugs.has(Bug::SensorNeverExpires)
+            {
+                sensor.published = None;
+                device.fail(
+                    &self.config.board,
+                    name,
+                    "the sensor does not respond. Check its connection".to_owned(),
+                );
+            }
+        }
+        if !self.is_stopping {
+            self.start_reads(timer, false, FILE_READS_MAX);
+            self.start_reads(timer, true, PROGRAM_READS_MAX);
+        }
+    }
+
+    /// Starts the reads that are due, the longest overdue first.
+    fn start_reads(&mut self, timer: &mut Timer, is_program: bool, reads_max: usize) {
+        let sensors =
+            self.devices.iter_mut().filter_map(|(name, device)| Some((name, device.sensor.as_mut()?)));
+        let (mut running, mut due) = (0, Vec::new());
+        for (name, sensor) in sensors.filter(|(_, sensor)| sensor.spec.is_program == is_program) {
+            match sensor.reading_since {
+                Some(since) => running += usize::from(!timer.is_due(since + SLOT_TIME)),
+                None if timer.is_due(sensor.due) => due.push((name, sensor)),
+                None => {}
+            }
+        }
+        due.sort_by_key(|(_, sensor)| sensor.due);
+        for (name, sensor) in due.into_iter().take(reads_max.saturating_sub(running)) {
+            (sensor.reading_since, sensor.due) = (Some(timer.now), timer.now + sensor.spec.interval);
+            self.effects.push(Effect::Measure(name.clone()));
+        }
+    }
+
+    pub fn measured(&mut self, now: Duration, name: &str, result: Result<f64, String>) {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        let Some(sensor) = &mut device.sensor else { return };
+        sensor.reading_since = None;
+        let checked = |value: f64| {
+            Some(rounded(value))
+                .filter(|value| value.is_finite())
+                .ok_or_else(|| format!("its value {value:e} is too large"))
+        };
+        let value = match result.and_then(checked) {
+            Ok(value) => value,
+            Err(error) => {
+                sensor.published = None;
+                return device.fail(&self.config.board, name, error);
+            }
+        };
+        sensor.last_success = now;
+        let change = sensor.published.map(|published| rounded((value - published).abs()));
+        if change.is_none_or(|change| change > 0.0 && change >= sensor.spec.change) {
+            sensor.published = Some(value);
+            let status = &mut device.status;
+            (status.measurement, status.since, status.fault) = (Some(value.to_string()), now, None);
+            status.changes += 1;
+            device.changed(Urgency::Telemetry);
+        }
+    }
+}

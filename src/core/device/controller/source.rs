@@ -1,0 +1,159 @@
+//! A wire as a source of levels. It computes what it wants from the state of its input, and acts when that changes.
+
+use std::time::Duration;
+
+use super::timer::Timer;
+use crate::device::{IfUnknown, Trigger, Wire};
+
+/// The state of an input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Observation {
+    pub(super) is_on: bool,
+    /// How often the input has come on.
+    pub(super) presses: u64,
+    /// The lease of the report, and its count of late reports. Presses are compared only within one series.
+    pub(super) series: (i64, u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Level(bool, Origin),
+    Toggle,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// The input has just changed.
+    Live,
+    /// The input changed at an unknown time, or a hold time has ended.
+    CatchUp,
+    /// The state of the input is unknown, and `if_unknown` applies.
+    Fallback,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Source {
+    pub(super) wire: Wire,
+    /// What the wire wanted last. This is saved, so that a change during an outage is noticed. Toggle wires have no value.
+    pub(super) value: Option<bool>,
+    /// A command is newer than the wire, and no value was saved. The first value is therefore not a change.
+    pub(super) is_overridden: bool,
+    /// The process is stopping.
+    pub(super) is_frozen: bool,
+    last: Option<Observation>,
+    is_pressed: bool,
+    debounce_until: Option<Duration>,
+    release_at: Option<Duration>,
+}
+
+impl Source {
+    pub(super) fn new(wire: Wire) -> Source {
+        let (value, last, debounce_until, release_at) = Default::default();
+        Source {
+            wire,
+            value,
+            is_overridden: false,
+            is_frozen: false,
+            last,
+            is_pressed: false,
+            debounce_until,
+            release_at,
+        }
+    }
+
+    pub(super) fn is_holding(&self) -> bool {
+        matches!(self.wire.trigger, Trigger::Hold(_)) && self.value == Some(true)
+    }
+
+    pub(super) fn observe(
+        &mut self,
+        now: Duration,
+        seen: Option<Observation>,
+        is_live: bool,
+    ) -> Option<Change> {
+        if self.is_frozen {
+            return None;
+        }
+        let before = std::mem::replace(&mut self.last, seen);
+        let Some(seen) = seen else { return self.fall_back(now) };
+        let is_pressed = seen.is_on != self.wire.inverts;
+        let continues =
+            |before: &Observation| is_live && before.series == seen.series && before.presses <= seen.presses;
+        let Some(before) = before.filter(continues) else {
+            return self.update(now, is_pressed, false, Origin::CatchUp);
+        };
+        // An inverted wire counts releases. The input has been released as often as pressed, unless it is on now.
+        let count =
+            |seen: Observation| seen.presses.saturating_sub(u64::from(self.wire.inverts && seen.is_on));
+        let presses = count(seen).saturating_sub(count(before));
+        let is_bouncing = self.debounce_until.is_some_and(|until| now < until);
+        if is_bouncing || presses == 0 && is_pressed == self.is_pressed {
+            return None;
+        }
+        self.debounce_until = (!self.wire.debounce.is_zero()).then(|| now + self.wire.debounce);
+        let change = self.update(now, is_pressed, presses > 0, Origin::Live);
+        // Two presses in one report toggle the output and toggle it back.
+        change.or((self.wire.trigger == Trigger::Toggle && presses % 2 == 1).then_some(Change::Toggle))
+    }
+
+    pub(super) fn poll(&mut self, timer: &mut Timer) -> Option<Change> {
+        if self.is_frozen {
+            return None;
+        }
+        let now = timer.now;
+        if self.debounce_until.take_if(|until| timer.is_due(*until)).is_some()
+            && let Some(is_pressed) = self.last.map(|seen| seen.is_on != self.wire.inverts)
+            && is_pressed != self.is_pressed
+        {
+            let is_level = self.wire.trigger != Trigger::Toggle;
+            self.debounce_until = is_level.then(|| now + self.wire.debounce);
+            if let Some(change) = self.update(now, is_pressed, is_pressed, Origin::Live) {
+                return Some(change);
+            }
+            self.debounce_until.inspect(|until| _ = timer.is_due(*until));
+        }
+        self.release_at.take_if(|at| timer.is_due(*at))?;
+        self.want(false, false, Origin::CatchUp)
+    }
+
+    fn fall_back(&mut self, now: Duration) -> Option<Change> {
+        match (self.wire.if_unknown, self.wire.trigger) {
+            (Some(IfUnknown::On), _) => self.update(now, true, false, Origin::Fallback),
+            (Some(IfUnknown::Off), _) => {
+                (self.is_pressed, self.release_at) = (false, None);
+                self.want(false, false, Origin::Fallback)
+            }
+            (None, Trigger::Hold(_)) => self.update(now, false, false, Origin::Fallback),
+            _ => None,
+        }
+    }
+
+    fn update(
+        &mut self,
+        now: Duration,
+        is_pressed: bool,
+        is_new_press: bool,
+        origin: Origin,
+    ) -> Option<Change> {
+        let was_pressed = std::mem::replace(&mut self.is_pressed, is_pressed);
+        match self.wire.trigger {
+            Trigger::Toggle => None,
+            Trigger::Follow => self.want(is_pressed, is_pressed && is_new_press, origin),
+            Trigger::Hold(time) => {
+                if is_pressed || was_pressed || is_new_press {
+                    self.release_at = (!is_pressed).then(|| now + time);
+                }
+                // A new hold wire must not switch off a light that it has not switched on.
+                self.value.get_or_insert(false);
+                self.want(is_pressed || self.release_at.is_some(), is_new_press, origin)
+            }
+        }
+    }
+
+    fn want(&mut self, value: bool, is_new_press: bool, origin: Origin) -> Option<Change> {
+        let before = self.value.replace(value);
+        let differs = before != Some(value);
+        let is_overridden = self.is_overridden && before.is_none() && origin == Origin::CatchUp;
+        (is_new_press || differs && !is_overridden).then_some(Change::Level(value, origin))
+    }
+}

@@ -1,0 +1,322 @@
+//! Switches outputs: local commands, interlocks, the results of drivers, and shutdown.
+
+use std::time::Duration;
+
+use super::{
+    Controller, Effect,
+    device::{Device, Levels, Urgency},
+    output::{Cause, Output, Waiter},
+    timer::Timer,
+};
+use crate::{
+    device::{Action, Answer, Level},
+    types::Bug,
+};
+
+/// How long a local command waits for the cluster before it is saved in a file instead.
+const SHARE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a local command waits for that file.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A pigpio client may blink an output. The cluster gets the level after this much quiet.
+const BLINK_QUIET: Duration = Duration::from_secs(2);
+
+/// A program usually ends within this time. That saves a report that only says that it is running.
+const PROGRAM_QUIET: Duration = Duration::from_secs(1);
+
+/// A local command that the hardware has confirmed. It is answered once it would survive a power cut.
+pub(super) struct Unsaved {
+    id: u64,
+    name: String,
+    state: String,
+    version: u64,
+    since: Duration,
+}
+
+impl Device {
+    /// Checks that this device can execute a command, and returns what the command means for it.
+    pub(super) fn interpret(&self, action: Action) -> Result<Action, String> {
+        let Some(output) = &self.output else {
+            return Err("it is an input, which a command cannot change".to_owned());
+        };
+        let level = action.level();
+        if self.spec.levels == Levels::OnOff && level != level.is_on().into() {
+            return Err(format!("it can only be on or off, not {level}"));
+        }
+        output.interpret(action)
+    }
+}
+
+impl Controller {
+    /// Starts a command that was given on this board. `None` toggles the output. [`Effect::Reply`] answers it, unless it is rejected here.
+    pub fn command(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Option<Action>,
+        by: &str,
+        id: u64,
+    ) -> Result<(), String> {
+        if self.devices.get(name).is_none_or(|device| device.output.is_none()) {
+            self.use_free_line(now, name, None)?;
+        }
+        let is_on = self.devices[name].output.as_ref().is_some_and(|output| output.wanted().is_on());
+        let action = action.unwrap_or(Action::Level((!is_on).into()));
+        self.start_local(now, name, action, by, Some(Waiter::Local(id)), Duration::ZERO)
+    }
+
+    /// Sets a level for a pigpio client, which does not wait for the result.
+    pub fn write_pin(&mut self, now: Duration, name: &str, level: Level) -> Result<(), String> {
+        self.start_local(
+            now,
+            name,
+            Action::Level(level),
+            "a program, by pigpio's protocol",
+            None,
+            BLINK_QUIET,
+        )
+    }
+
+    fn start_local(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Action,
+        by: &str,
+        waiter: Option<Waiter>,
+        quiet: Duration,
+    ) -> Result<(), String> {
+        let device = self.devices.get_mut(name).ok_or("this board has no such device")?;
+        let action = device.interpret(action)?;
+        device.outbox.quiet_until = now + quiet;
+        if device.status.error.take().is_some() {
+            device.changed(Urgency::Control);
+        }
+        self.start(now, name, action, Cause::Command(by.to_owned(), None), waiter)
+    }
+
+    /// Starts a command that `interpret` has accepted.
+    pub(super) fn start(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Action,
+        cause: Cause,
+        waiter: Option<Waiter>,
+    ) -> Result<(), String> {
+        if self.is_stopping {
+            return Err("Solder is shutting down".to_owned());
+        }
+        // The command should not have to wait for the next retry of an output that blocks it.
+        self.for_interlocked(name, |other| other.driver.retry_now());
+        if let Some(output) = self.devices.get_mut(name).and_then(|device| device.output.as_mut()) {
+            output.command(now, action, cause, waiter);
+        }
+        Ok(())
+    }
+
+    /// Tells whether `when-cut-off` makes this output reject commands from other machines now.
+    pub fn is_wires_only(&self, name: &str) -> bool {
+        !self.link.has_quorum && self.output(name).is_some_and(|output| output.rules.is_shut_alone)
+    }
+
+    pub(super) fn output(&self, name: &str) -> Option<&Output> {
+        self.devices.get(name)?.output.as_ref()
+    }
+
+    /// Visits the other outputs in the interlock group of this one.
+    fn for_interlocked(&mut self, name: &str, mut visit: impl FnMut(&mut Output)) {
+        let Some(interlock) = self.output(name).and_then(|output| output.rules.interlock.clone()) else {
+            return;
+        };
+        let others = self.devices.iter_mut().filter(|(other, _)| *other != name);
+        for other in others.filter_map(|(_, device)| device.output.as_mut()) {
+            if other.rules.interlock.as_ref().is_some_and(|theirs| theirs.group == interlock.group) {
+                visit(other);
+            }
+        }
+    }
+
+    pub(super) fn poll_outputs(&mut self, timer: &mut Timer) {
+        if self.config.bugs.has(Bug::ControlWaitsForDisk) && self.persistence.is_busy() {
+            return;
+        }
+        let mut interlocked = Vec::new();
+        for (name, device) in &mut self.devices {
+            let Some(output) = &mut device.output else { continue };
+            output.poll(timer, self.link.has_quorum && !self.is_stopping, self.link.since);
+            if output.rules.interlock.is_some() && output.wanted().is_on() {
+                interlocked.push((output.commanded_at, name.clone()));
+            }
+        }
+        // In each group, the output that was commanded last wins.
+        interlocked.sort_by(|a, b| b.cmp(a));
+        interlocked.retain(|(_, name)| self.clear_interlock(timer, name));
+        for (name, device) in &mut self.devices {
+            // A free line is not opened while its first command is being claimed, so that it starts with the right level.
+            let is_waiting = device.mailbox.claim.is_some()
+                && device.status.level.is_none()
+                && !self.config.devices.contains_key(name);
+            let Some(output) = device.output.as_mut().filter(|_| !is_waiting) else { continue };
+            let may_switch_on =
+                output.rules.interlock.is_none() || interlocked.iter().any(|(_, free)| free == name);
+            if let Some(level) = output.next_drive(timer, may_switch_on) {
+                if !matches!(
+                    output.cause(),
+                    Cause::Start(_) | Cause::Command(..) | Cause::Wire(_) | Cause::Deadline
+                ) {
+                    log::info!(
+                        "device {}/{name}: switching {level}: {}",
+                        self.config.board,
+                        output.cause().description()
+                    );
+                }
+                if output.driver.is_program {
+                    device.outbox.not_before = timer.now + PROGRAM_QUIET;
+                }
+                self.effects.push(Effect::Drive(name.clone(), level));
+            }
+        }
+    }
+
+    /// Switches off the other outputs of the group. Returns whether all are confirmed off, and the pause has passed.
+    fn clear_interlock(&mut self, timer: &mut Timer, name: &str) -> bool {
+        let output = self.output(name).filter(|output| output.wanted().is_on());
+        let Some(pause) = output.and_then(|output| Some(output.rules.interlock.as_ref()?.pause)) else {
+            return false;
+        };
+        let mut is_clear = true;
+        self.for_interlocked(name, |other| {
+            if other.requested().is_on() {
+                other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
+            }
+            other.is_idle = false;
+            is_clear &= other.driver.has(Level::OFF) && timer.is_due(other.driver.off_since + pause);
+        });
+        is_clear || self.config.bugs.has(Bug::InterlockTrustsIntent)
+    }
+
+    /// The driver has finished [`Effect::Drive`].
+    pub fn driven(&mut self, now: Duration, name: &str, result: Result<(), String>) {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        let Some(output) = &mut device.output else { return };
+        let Some(level) = output.driver.finish(now, result.is_ok()) else { return };
+        if output.driver.is_program {
+            (device.outbox.not_before, device.outbox.quiet_until) = (now, now);
+        }
+        let Err(error) = result else {
+            let by = output.cause().name();
+            return device.set_level(now, level, &by);
+        };
+        output.drive_failed(level, &error);
+        let reason = format!("its interlock keeps it off, because {name} could not be switched off: {error}");
+        device.fail(&self.config.board, name, error);
+        if !level.is_on() {
+            // An output that came on whenever the other one recovers would surprise people.
+            self.for_interlocked(name, |other| {
+                if other.requested().is_on() && other.driver.on_since.is_none() {
+                    other.abandon(&reason);
+                    other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
+                }
+            });
+        }
+    }
+
+    /// Brings the reports of outputs up to date, and delivers the results of commands.
+    pub(super) fn poll_replies(&mut self, timer: &mut Timer) {
+        for (name, device) in &mut self.devices {
+            let Some(output) = &mut device.output else { continue };
+            let results = std::mem::take(&mut output.results);
+            let is_throttled = output.is_throttled(timer.now);
+            let pending = pending(output, is_throttled);
+            if std::mem::replace(&mut device.status.pending, pending) != pending {
+                device.changed(Urgency::Control);
+            }
+            if is_throttled {
+                device.mark_throttled(timer.now);
+            }
+            let local = results.into_iter().filter_map(|(waiter, answer)| match waiter {
+                Waiter::Local(id) => Some((id, answer)),
+                Waiter::Remote(revision) => {
+                    device.answer(revision, answer);
+                    None
+                }
+            });
+            let local: Vec<(u64, Answer)> = local.collect();
+            self.persistence.update(timer.now, device, self.link.has_synced);
+            for (id, answer) in local {
+                let state = device.status.level.map(|level| level.to_string()).unwrap_or_default();
+                device.status.error = answer.error().map(str::to_owned);
+                device.changed(Urgency::Immediate);
+                if answer == Answer::Done {
+                    let version = device.saved.version;
+                    self.unsaved.push(Unsaved { id, name: name.clone(), state, version, since: timer.now });
+                } else {
+                    self.effects.push(Effect::Reply { id, answer, state, is_shared: false });
+                }
+            }
+        }
+        for unsaved in std::mem::take(&mut self.unsaved) {
+            match self.durability(timer, &unsaved) {
+                Some((answer, is_shared)) => self.effects.push(Effect::Reply {
+                    id: unsaved.id,
+                    answer,
+                    state: unsaved.state,
+                    is_shared,
+                }),
+                None => self.unsaved.push(unsaved),
+            }
+        }
+    }
+
+    /// Returns the answer, and whether the cluster has the command. `None`: it would not survive a power cut yet.
+    fn durability(&mut self, timer: &mut Timer, unsaved: &Unsaved) -> Option<(Answer, bool)> {
+        if self.keys.saved_version(&unsaved.name) >= unsaved.version && self.link.has_synced {
+            return Some((Answer::Done, true));
+        }
+        if self.link.has_quorum && !self.is_stopping && !timer.is_due(unsaved.since + SHARE_TIMEOUT) {
+            return None;
+        }
+        let restores = self.output(&unsaved.name).is_some_and(|output| output.rules.restores());
+        if !restores || self.persistence.require(&unsaved.name, unsaved.version) {
+            return Some((Answer::Done, false));
+        }
+        let error =
+            || format!("it is {}, but that could not be saved and may be lost in a power cut", unsaved.state);
+        let has_failed = self.persistence.failed_at >= Some(unsaved.since);
+        (has_failed || timer.is_due(unsaved.since + SAVE_TIMEOUT)).then(|| (Answer::Unknown(error()), false))
+    }
+
+    /// Prepares for the end of the process. Call `poll` as usual until [`Controller::has_stopped`].
+    pub fn stop(&mut self) {
+        self.is_stopping = true;
+        for device in self.devices.values_mut() {
+            device.output.iter_mut().for_each(Output::shut_down);
+            if device.outbox.due >= Some(Urgency::Control) {
+                device.changed(Urgency::Immediate);
+            }
+            device.outbox.quiet_until = Duration::ZERO;
+        }
+    }
+
+    /// Tells whether all outputs that need it are safe or have failed, and whether their state is saved.
+    pub fn has_stopped(&self) -> bool {
+        let mut outputs = self.devices.values().filter_map(|device| device.output.as_ref());
+        self.is_stopping && outputs.all(Output::is_at_rest) && !self.persistence.is_busy()
+    }
+}
+
+/// The level that an output does not have yet, and why.
+fn pending(output: &Output, is_throttled: bool) -> Option<(Level, &'static str)> {
+    let is_confirmed = output.driver.confirmed == Some(output.requested());
+    let why = match () {
+        _ if output.is_idle || is_confirmed && !output.driver.has_failed(output.requested()) => return None,
+        _ if output.is_in_failsafe() => "failsafe: the board is cut off from the cluster",
+        _ if output.driver.running.is_some() => "its program is running",
+        _ if is_throttled => "its wires switch it too often",
+        _ if output.rules.interlock.is_some() && output.requested().is_on() => "it waits for its interlock",
+        _ => "",
+    };
+    Some((output.requested(), why))
+}

@@ -1,0 +1,116 @@
+//! The part of a member that devices, services, DNS, MQTT and pigpio may use: keys, leases, and who is in the cluster.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{Applied, Member, OwnLease, WatchStream};
+use crate::{
+    store::RevRecord,
+    types::{Command, Error, KeyRange, LeaseId, NodeId, Outcome, Revision, TxnRequest},
+};
+
+/// Each method is documented on [`Member`].
+#[derive(Clone)]
+pub struct Cluster(Member);
+
+/// The outcome of a transaction.
+#[derive(Clone, Copy, Debug)]
+pub struct Committed {
+    pub revision: Revision,
+    pub succeeded: bool,
+}
+
+impl Cluster {
+    pub fn new(member: &Member) -> Cluster {
+        Cluster(member.clone())
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.0.id()
+    }
+
+    pub fn name(&self) -> String {
+        self.0.name()
+    }
+
+    pub fn host_alias(&self) -> Option<String> {
+        self.0.host_alias()
+    }
+
+    pub fn former_name(&self) -> Option<String> {
+        self.0.former_name()
+    }
+
+    pub fn forget_former_name(&self) {
+        self.0.forget_former_name();
+    }
+
+    pub fn named_members(&self) -> BTreeMap<NodeId, String> {
+        self.0.named_members()
+    }
+
+    pub async fn members_change(&self, known: &BTreeMap<NodeId, String>) {
+        self.0.members_change(known).await;
+    }
+
+    /// The name and the peer URLs of each member.
+    pub async fn peer_urls(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
+        Ok(self.0.members(false).await?.into_iter().map(|member| (member.name, member.peer_urls)).collect())
+    }
+
+    pub fn has_leader(&self) -> bool {
+        self.0.has_leader()
+    }
+
+    /// Waits until `has_leader` no longer returns `had`.
+    pub async fn leader_change(&self, had: bool) {
+        self.0.leader_change(had, None).await;
+    }
+
+    pub async fn replayed(&self) {
+        self.0.replayed().await;
+    }
+
+    pub async fn read_barrier(&self) -> Result<(), Error> {
+        self.0.read_barrier().await
+    }
+
+    pub async fn read_here(&self, range: KeyRange) -> Result<(Vec<RevRecord>, Revision), Error> {
+        self.0.read_here(range).await
+    }
+
+    pub async fn read_matching(
+        &self,
+        range: KeyRange,
+        revision: Revision,
+        matches: impl Fn(&[u8]) -> bool,
+    ) -> Result<(Vec<RevRecord>, Revision), Error> {
+        self.0.read_matching(range, revision, matches).await
+    }
+
+    pub async fn follow(&self, range: KeyRange) -> Result<(Vec<RevRecord>, WatchStream), Error> {
+        self.0.follow(range).await
+    }
+
+    pub fn watch_after(&self, range: KeyRange, revision: Revision) -> Result<WatchStream, Error> {
+        self.0.watch_after(range, revision)
+    }
+
+    /// Returns once the transaction is durable and applied. After `Error::Timeout`, it may still take effect.
+    pub async fn txn(&self, request: TxnRequest) -> Result<Committed, Error> {
+        match self.0.propose(Command::Txn(request)).await? {
+            Applied { outcome: Outcome::Txn(txn), .. } => {
+                Ok(Committed { revision: txn.revision, succeeded: txn.succeeded })
+            }
+            Applied { outcome, .. } => panic!("a transaction led to {outcome:?}"),
+        }
+    }
+
+    /// Renews a lease, or grants a new one.
+    pub async fn keep_lease(&self, lease: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
+        self.0.keep_lease(lease, ttl).await
+    }
+
+    pub fn own_lease(&self, ttl: Duration) -> OwnLease {
+        OwnLease::new(self.0.clone(), ttl)
+    }
+}

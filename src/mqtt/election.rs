@@ -1,0 +1,84 @@
+//! Elects one publisher among the boards that are configured with the same broker.
+//!
+//! The broker decides. The publisher connects with a client ID that the whole cluster shares, and a broker keeps only one session per
+//! client ID (MQTT 3.1.1, 3.1.4). So each command goes to exactly one board, even during a takeover or without a quorum.
+//!
+//! The other boards stand by with IDs of their own. They ask on `solder/publisher-query` whether there is a publisher, which answers on
+//! `solder/publisher-reply`. A board takes over if no answer comes, or if it has a quorum and the publisher does not.
+
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    publication::{Message, OFFLINE, ONLINE},
+    session::{Received, Session},
+    topics::Topics,
+};
+use crate::member::Cluster;
+
+const QUERY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a publisher may take to answer. The shorter time applies if the broker says that there is no publisher.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+const VACANCY_TIMEOUT: Duration = Duration::from_millis(300);
+
+#[derive(Deserialize, Serialize)]
+struct Reply {
+    board: String,
+    member: String,
+    quorum: bool,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Verdict {
+    TakeOver,
+    /// The publisher uses this cluster's mark, but is not another member. One of the two boards has a copy of the other's data.
+    Copy(String),
+}
+
+pub(super) fn reply(cluster: &Cluster, topics: &Topics) -> Message {
+    let reply =
+        Reply { board: cluster.name(), member: cluster.id().to_string(), quorum: cluster.has_leader() };
+    Message { topic: topics.publisher_reply(), text: serde_json::to_string(&reply).expect("texts") }
+}
+
+/// Waits as long as another board publishes.
+pub(super) async fn stand_by(
+    session: &mut Session,
+    cluster: &Cluster,
+    topics: &Topics,
+) -> Result<Verdict, String> {
+    let mut is_online = false;
+    session.subscribe(&[topics.publisher_reply()]).await?;
+    session.read(&[topics.bridge()], |received| is_online |= received.text == ONLINE.as_bytes()).await?;
+    let (mut known, mut was_cut_off) = (String::new(), false);
+    loop {
+        session.send(&Message { topic: topics.publisher_query(), text: cluster.name() }, false).await?;
+        let deadline = Instant::now() + if is_online { REPLY_TIMEOUT } else { VACANCY_TIMEOUT };
+        let parse = |received: Received| serde_json::from_slice::<Reply>(&received.text).ok();
+        let mut reply = session.find(deadline, parse).await?;
+        if reply.is_none() && is_online {
+            // This board's own link may have stalled. Reading waits for the broker, and for what it has held back.
+            session.read(&[], |received| reply = reply.take().or(parse(received))).await?;
+        }
+        let Some(reply) = reply else { return Ok(Verdict::TakeOver) };
+        let is_member =
+            || cluster.named_members().keys().any(|id| *id != cluster.id() && id.to_string() == reply.member);
+        // A board that has just joined may be missing from this board's list until the barrier has passed.
+        if !is_member() && cluster.has_leader() && cluster.read_barrier().await.is_ok() && !is_member() {
+            return Ok(Verdict::Copy(reply.board));
+        }
+        // It takes two answers in a row, so that an election of the cluster's leader does not move the publisher.
+        let is_cut_off = !reply.quorum && cluster.has_leader();
+        if std::mem::replace(&mut was_cut_off, is_cut_off) && is_cut_off {
+            return Ok(Verdict::TakeOver);
+        }
+        if known != reply.board {
+            log::info!("MQTT: {:?} publishes the devices. This board stands by to take over", reply.board);
+            known = reply.board;
+        }
+        let is_gone = |received: Received| (received.text == OFFLINE.as_bytes()).then_some(());
+        is_online = session.find(Instant::now() + QUERY_INTERVAL, is_gone).await?.is_none();
+    }
+}

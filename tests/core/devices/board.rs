@@ -1,0 +1,474 @@
+//! One simulated board: its hardware, its files, and the process that runs the controller.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use fastrand::Rng;
+use solder::{
+    device::{
+        Bias, BoardList, DeviceName, Failsafe, Interlock, Level, Part, Rules, Trigger,
+        controller::{
+            Config, Controller, Effect, Levels, Role, SavedOutputs, SensorSpec, Spec, is_relevant,
+            wired_inputs,
+        },
+    },
+    store::RevRecord,
+};
+
+use super::world::{Link, World, ms, s};
+
+pub(super) const LEASE_TTL: Duration = s(15);
+pub(super) const HOLD: Duration = s(3);
+pub(super) const SENSOR_INTERVAL: Duration = s(4);
+/// So small that a meter exhausts it within a second.
+pub(super) const REPORT_BYTES_PER_DAY: u64 = 600_000;
+const PROGRAM_TIME_LIMIT: Duration = s(5);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    PowerCut,
+    Crash,
+    Stop,
+}
+
+pub(super) struct Output {
+    pub(super) rules: Rules,
+    pub(super) is_program: bool,
+    pub(super) link: Option<Link>,
+    pub(super) takes_commands: bool,
+    /// The level of the hardware.
+    pub(super) level: Level,
+    /// When the first call for "on" ended, since the start or since "off" last succeeded.
+    pub(super) on_since: Duration,
+    /// The level of the last call to the driver by this process, and whether that call is still running.
+    pub(super) last_call: Option<(Level, bool)>,
+    pub(super) switches: u64,
+    /// The last command that was given on this board.
+    pub(super) commanded_at: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Input {
+    pub(super) is_on: bool,
+    pub(super) changed_at: Duration,
+    pub(super) presses: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Board {
+    pub(super) outputs: BTreeMap<&'static str, Output>,
+    pub(super) inputs: BTreeMap<&'static str, Input>,
+    /// When each sensor was last read successfully.
+    pub(super) sensors: BTreeMap<&'static str, Duration>,
+    pub(super) process: Option<Process>,
+    /// Counts the starts and ends of the process, so that events for an earlier process are dropped.
+    pub(super) run: u64,
+    pub(super) last_end: Option<End>,
+    /// How many revisions this board's own store has.
+    pub(super) applied: usize,
+    pub(super) is_catching_up: bool,
+    live_file: SavedOutputs,
+    durable_file: SavedOutputs,
+    pub(super) cut_until: Duration,
+    pub(super) slow_until: Duration,
+    pub(super) full_until: Duration,
+    pub(super) broken_until: Duration,
+    pub(super) sensor_hangs_until: Duration,
+}
+
+pub(super) struct Process {
+    pub(super) controller: Controller,
+    pub(super) started: Duration,
+    /// Since when the controller knows that it has no quorum.
+    pub(super) cut_off_since: Option<Duration>,
+    pub(super) has_had_quorum: bool,
+    /// The watch has delivered this many revisions.
+    watched: Option<usize>,
+    syncs: u64,
+    wakeup: Option<Duration>,
+    /// The process is stopping, and will start again after this time.
+    pub(super) restart_after: Option<Duration>,
+}
+
+impl Board {
+    pub(super) fn draw(boards: usize, rng: &mut Rng) -> Board {
+        let plain = Rules::default;
+        let failsafe = || Rules { failsafe: Some(Failsafe { level: Level::OFF, after: s(4) }), ..plain() };
+        let pause = ms(rng.u64(..2) * 500);
+        let motor = || Rules { interlock: Some(Interlock { group: "motor".into(), pause }), ..plain() };
+        let pulse = || Rules { pulse: Some(ms(500)), ..plain() };
+        let mut link = |input, trigger| Some(Link::draw(boards, input, trigger, rng));
+        let groups = [
+            vec![("lamp", plain(), None)],
+            vec![("heater", failsafe(), None)],
+            vec![("valve", Rules { on_max: Some(s(4)), ..plain() }, link("float", Trigger::Follow))],
+            vec![("up", motor(), link("motion", Trigger::Follow)), ("down", motor(), None)],
+            vec![("door", pulse(), None)],
+            vec![("gate", pulse(), link("button", Trigger::Toggle))],
+            vec![("pump", plain(), link("float", Trigger::Follow))],
+            vec![("light", plain(), link("motion", Trigger::Hold(HOLD)))],
+            vec![("bulb", plain(), link("button", Trigger::Toggle))],
+            vec![("chime", plain(), link("meter", Trigger::Follow))],
+        ];
+        let mut board = Board::default();
+        for group in groups {
+            if rng.u8(..3) > 0 {
+                continue;
+            }
+            for (name, rules, link) in group {
+                let takes_commands = link.is_none() || ["valve", "up", "pump"].contains(&name) && rng.bool();
+                let (level, on_since, last_call, switches, commanded_at) = Default::default();
+                let output = Output {
+                    rules,
+                    is_program: rng.u8(..3) == 0,
+                    link,
+                    takes_commands,
+                    level,
+                    on_since,
+                    last_call,
+                    switches,
+                    commanded_at,
+                };
+                board.outputs.insert(name, output);
+            }
+        }
+        let has_meter = rng.u8(..3) == 0;
+        let inputs = ["float", "motion", "button"].into_iter().chain(has_meter.then_some("meter"));
+        board.inputs = inputs.map(|name| (name, Input::default())).collect();
+        if rng.u8(..4) == 0 {
+            board.sensors = [("cellar", Duration::ZERO), ("freezer", Duration::ZERO)].into();
+        }
+        board
+    }
+
+    pub(super) fn wires(&self) -> Vec<(&'static str, Link)> {
+        self.outputs.iter().filter_map(|(name, output)| Some((*name, output.link?))).collect()
+    }
+
+    fn specs(&self) -> BTreeMap<String, Spec> {
+        let sensor = SensorSpec {
+            unit: String::new(),
+            interval: SENSOR_INTERVAL,
+            time_limit: s(5),
+            change: 0.0,
+            is_program: false,
+        };
+        let output =
+            |output: &Output| Role::Output { rules: output.rules.clone(), is_program: output.is_program };
+        let roles = (self.outputs.iter().map(|(name, one)| (name, output(one))))
+            .chain(self.inputs.keys().map(|name| (name, Role::Input(Bias::AsIs))))
+            .chain(self.sensors.keys().map(|name| (name, Role::Sensor(sensor.clone()))));
+        roles
+            .map(|(name, role)| {
+                (name.to_string(), Spec { line: name.to_string(), role, levels: Levels::Dimmable })
+            })
+            .collect()
+    }
+}
+
+impl World {
+    pub(super) fn start(&mut self, at: usize) {
+        self.trace(|| format!("b{at} starts"));
+        let board = &mut self.boards[at];
+        let config = Config {
+            board: format!("b{at}"),
+            list: BoardList::default(),
+            devices: board.specs(),
+            allows_free_lines: false,
+            report_bytes_per_day: REPORT_BYTES_PER_DAY,
+            lease_ttl: LEASE_TTL,
+            bugs: self.bugs,
+        };
+        let rows: Vec<RevRecord> = self.store.rows_at(board.applied).into_values().collect();
+        let mut local = board.durable_file.clone();
+        local.extend(board.live_file.clone());
+        let controller = Controller::new(config, &rows, local, &board.durable_file);
+        let (started, cut_off_since, (watched, syncs, wakeup, restart_after)) =
+            (self.now, Some(self.now), Default::default());
+        board.process = Some(Process {
+            controller,
+            started,
+            cut_off_since,
+            has_had_quorum: false,
+            watched,
+            syncs,
+            wakeup,
+            restart_after,
+        });
+        board.run += 1;
+        board
+            .outputs
+            .values_mut()
+            .for_each(|output| (output.on_since, output.last_call) = (Duration::MAX / 2, None));
+        self.call(at, |_, _| ());
+        let delay = self.up_to(ms(1500));
+        self.after(delay, World::update_quorums);
+        self.deliver();
+    }
+
+    pub(super) fn stop(&mut self, at: usize, down: Duration) {
+        if let Some(process) =
+            self.boards[at].process.as_mut().filter(|process| process.restart_after.is_none())
+        {
+            process.restart_after = Some(down);
+            self.trace(|| format!("b{at} is stopping"));
+            self.call(at, |controller, _| controller.stop());
+        }
+    }
+
+    pub(super) fn end_process(&mut self, at: usize, end: End, down: Duration) {
+        if self.boards[at].process.is_none() {
+            return;
+        }
+        self.trace(|| format!("b{at} ends: {end:?}"));
+        self.count(["power cuts", "crashes", "clean stops"][end as usize]);
+        if end == End::Stop {
+            self.check_stopped(at);
+        }
+        let board = &mut self.boards[at];
+        (board.process, board.last_end) = (None, Some(end));
+        board.run += 1;
+        // The WAL records that an entry is committed only together with a later one.
+        if end != End::Stop {
+            board.applied = board.applied.saturating_sub(self.rng.usize(..3));
+        }
+        if end == End::PowerCut {
+            board.live_file.clear();
+        }
+        for output in board.outputs.values_mut() {
+            match output.last_call {
+                _ if end == End::PowerCut && !output.is_program => output.level = Level::OFF,
+                Some((level, true)) if self.rng.bool() => output.level = level,
+                _ => {}
+            }
+        }
+        self.after(down, move |world| world.start(at));
+    }
+
+    pub(super) fn update_quorums(&mut self) {
+        for at in 0..self.boards.len() {
+            let (is_connected, now) = (self.is_connected(at), self.now);
+            if let Some(process) = self.boards[at]
+                .process
+                .as_mut()
+                .filter(|process| process.cut_off_since.is_none() != is_connected)
+            {
+                process.cut_off_since = (!is_connected).then_some(now);
+                process.has_had_quorum |= is_connected;
+                self.trace(|| format!("b{at} has a quorum: {is_connected}"));
+                self.call(at, |controller, now| controller.set_quorum(now, is_connected));
+            }
+        }
+    }
+
+    /// Applies the store's new revisions on a board, and delivers them to its watches.
+    pub(super) fn catch_up(&mut self, at: usize) {
+        self.boards[at].is_catching_up = false;
+        if !self.is_connected(at) || self.boards[at].process.is_none() {
+            return;
+        }
+        let newest = self.store.history.len();
+        let applied = std::mem::replace(&mut self.boards[at].applied, newest);
+        if let Some(watched) = self.boards[at].process.as_mut().and_then(|process| process.watched.as_mut()) {
+            let rows = self.store.history[std::mem::replace(watched, newest)..].concat();
+            self.call(at, |controller, now| controller.keys_changed(now, &rows));
+        }
+        self.deliver_answers(at, applied);
+    }
+
+    pub(super) fn flip(&mut self, at: usize, name: &'static str) {
+        let input = self.boards[at].inputs.get_mut(name).expect("an input");
+        (input.is_on, input.changed_at) = (!input.is_on, self.now);
+        input.presses += u64::from(input.is_on);
+        let is_on = input.is_on;
+        self.trace(|| format!("b{at}/{name} is {is_on}"));
+        self.call(at, |controller, now| controller.input_changed(now, name, is_on, 1));
+    }
+
+    /// Passes an event to a board's controller, and executes the effects.
+    pub(super) fn call<T>(
+        &mut self,
+        at: usize,
+        event: impl FnOnce(&mut Controller, Duration) -> T,
+    ) -> Option<T> {
+        let process = self.boards[at].process.as_mut()?;
+        let (started, now) = (process.started, self.now - process.started);
+        let result = event(&mut process.controller, now);
+        for round in 0.. {
+            let effects = self.controller(at).poll(now);
+            if effects.is_empty() {
+                break;
+            }
+            assert!(round < 100, "the controller does not come to rest: {effects:?}");
+            effects.into_iter().for_each(|effect| self.execute(at, now, effect));
+        }
+        let process = self.boards[at].process.as_mut()?;
+        if let Some(down) = process.restart_after.filter(|_| process.controller.has_stopped()) {
+            self.end_process(at, End::Stop, down);
+        } else if let Some(wakeup) = process
+            .controller
+            .next_wakeup()
+            .filter(|at| process.wakeup.is_none_or(|known| *at < known || known <= now))
+        {
+            process.wakeup = Some(wakeup);
+            self.wake_after(at, started + wakeup - self.now);
+        }
+        Some(result)
+    }
+
+    fn wake_after(&mut self, at: usize, delay: Duration) {
+        self.later(at, delay, move |world| _ = world.call(at, |_, _| ()));
+    }
+
+    pub(super) fn controller(&mut self, at: usize) -> &mut Controller {
+        &mut self.boards[at].process.as_mut().expect("the process runs").controller
+    }
+
+    /// Schedules an event that is dropped if the process ends first.
+    pub(super) fn later(&mut self, at: usize, delay: Duration, event: impl FnOnce(&mut World) + 'static) {
+        let run = self.boards[at].run;
+        self.after(delay, move |world| {
+            if world.boards[at].run == run {
+                event(world);
+            }
+        });
+    }
+
+    fn execute(&mut self, at: usize, now: Duration, effect: Effect) {
+        match effect {
+            Effect::Drive(name, level) => self.drive(at, now, &name, level),
+            Effect::Open(name) => {
+                let is_on = self.boards[at].inputs[&*name].is_on;
+                self.controller(at).opened(now, &name, Ok(is_on));
+            }
+            Effect::Measure(name) => self.measure(at, name),
+            Effect::Sync => {
+                let process = self.boards[at].process.as_mut().expect("the process runs");
+                (process.watched, process.syncs) = (None, process.syncs + 1);
+                let number = process.syncs;
+                self.sync(at, number);
+            }
+            Effect::Lease(lease) => self.request(
+                at,
+                move |world| world.store.keep_lease(world.now, lease, LEASE_TTL),
+                move |world, result| _ = world.call(at, |controller, now| controller.leased(now, result)),
+            ),
+            Effect::Write(request, names) => self.request(
+                at,
+                move |world| world.commit(&request).map(drop),
+                move |world, result| {
+                    _ = world.call(at, |controller, now| controller.written(now, &names, result))
+                },
+            ),
+            Effect::Save { all, durable } => self.save(at, all, durable),
+            Effect::Reply { id, answer, is_shared, .. } => self.replied(id as usize, answer, is_shared),
+            Effect::Play(..) | Effect::Configure(..) => panic!("nothing has asked for {effect:?}"),
+        }
+    }
+
+    fn sync(&mut self, at: usize, number: u64) {
+        let read = move |world: &mut World| {
+            let (board, store) = (format!("b{at}"), &world.store);
+            let mut rows: Vec<RevRecord> =
+                store.rows.values().filter(|row| is_relevant(&board, &row.key)).cloned().collect();
+            let inputs = wired_inputs(&board, &rows);
+            rows.extend(
+                inputs
+                    .iter()
+                    .filter_map(|input: &DeviceName| store.rows.get(&input.key(&Part::Info)).cloned()),
+            );
+            Ok((rows, store.history.len()))
+        };
+        self.request(at, read, move |world, result| {
+            let Some(process) = world.boards[at].process.as_mut().filter(|process| process.syncs == number)
+            else {
+                return;
+            };
+            let Ok((rows, revisions)) = result else { return world.sync(at, number) };
+            process.watched = Some(revisions);
+            world.trace(|| format!("b{at} has synced at revision {revisions}"));
+            world.call(at, |controller, now| controller.synced(now, &rows));
+            world.catch_up(at);
+        });
+    }
+
+    fn save(&mut self, at: usize, all: SavedOutputs, durable: Option<SavedOutputs>) {
+        self.boards[at].live_file = all;
+        let is_slow = durable.is_some() && self.now < self.boards[at].slow_until;
+        let delay = self.up_to(if is_slow { s(6) } else { ms(10) });
+        self.later(at, delay, move |world| {
+            let mut result = Ok(());
+            match durable {
+                Some(_) if world.now < world.boards[at].full_until => {
+                    world.count("failed saves");
+                    result = Err("the disk is full".to_owned());
+                }
+                Some(durable) => {
+                    world.trace(|| format!("b{at} has saved {durable:?}"));
+                    world.boards[at].durable_file = durable;
+                }
+                None => {}
+            }
+            world.call(at, |controller, now| controller.saved(now, result));
+        });
+    }
+
+    fn measure(&mut self, at: usize, name: String) {
+        let hangs = self.boards[at].sensor_hangs_until.saturating_sub(self.now) * u32::from(name == "cellar");
+        let delay = hangs + self.up_to(ms(800));
+        self.later(at, delay, move |world| {
+            *world.boards[at].sensors.get_mut(&*name).expect("a sensor") = world.now;
+            let value = f64::from(world.rng.u8(..3));
+            world.call(at, |controller, now| controller.measured(now, &name, Ok(value)));
+        });
+    }
+
+    fn drive(&mut self, at: usize, now: Duration, name: &str, level: Level) {
+        let name = *self.boards[at].outputs.get_key_value(name).expect("an output").0;
+        self.trace(|| format!("b{at}/{name}: drive {level}"));
+        self.check_drive(at, name, level);
+        let is_broken = self.now < self.boards[at].broken_until && self.rng.u8(..4) > 0;
+        let output = self.boards[at].outputs.get_mut(name).expect("an output");
+        output.last_call = Some((level, true));
+        if !output.is_program {
+            let result = self.finish_drive(at, name, level, is_broken);
+            return self.controller(at).driven(now, name, result);
+        }
+        // A program may switch the hardware on at its start, and off only at its end. One that hangs is killed.
+        if level.is_on() && self.rng.bool() {
+            self.set_hardware(at, name, level);
+        }
+        let takes = if is_broken && self.rng.bool() { PROGRAM_TIME_LIMIT } else { self.up_to(ms(400)) };
+        self.later(at, takes, move |world| {
+            let result = world.finish_drive(at, name, level, is_broken);
+            world.call(at, |controller, now| controller.driven(now, name, result));
+        });
+    }
+
+    fn finish_drive(
+        &mut self,
+        at: usize,
+        name: &'static str,
+        level: Level,
+        is_broken: bool,
+    ) -> Result<(), String> {
+        self.trace(|| {
+            format!("b{at}/{name}: {level} has {}", if is_broken { "failed" } else { "succeeded" })
+        });
+        self.boards[at].outputs.get_mut(name).expect("an output").last_call = Some((level, false));
+        // A driver that reports a failure may have switched the hardware anyway.
+        if !is_broken || self.rng.u8(..4) == 0 {
+            self.set_hardware(at, name, level);
+        }
+        self.drive_finished(at, name, level, !is_broken);
+        if is_broken {
+            self.count("failed drives");
+            return Err("it is broken".to_owned());
+        }
+        Ok(())
+    }
+
+    fn set_hardware(&mut self, at: usize, name: &'static str, level: Level) {
+        self.boards[at].outputs.get_mut(name).expect("an output").level = level;
+        self.check_interlock(at);
+    }
+}
