@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::{Failure, Output, run_device::service_settings};
-use crate::devices::drive_to_safe_levels;
+use crate::{devices::drive_to_safe_levels, member::is_in_use};
 
 #[derive(Args)]
 pub(super) struct Arguments {
@@ -21,6 +21,17 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         ("data-dir", arguments.data_dir.clone()),
     ])?;
     let Some(devices) = &settings.devices else { return Ok(()) };
+    let data_dir = settings.data_dir.display();
+    if is_in_use(&settings.data_dir) {
+        return Err(Failure::error(format_args!(
+            "a server is running in {data_dir}. Use `solder gpio set`, or stop the server"
+        )));
+    }
+    if !settings.data_dir.is_dir() {
+        tell!(
+            "Warning: {data_dir} does not exist, so running timers are not known. Pass the server's --data-dir."
+        );
+    }
     let mut failed = Vec::new();
     for (name, result) in drive_to_safe_levels(devices, &settings.data_dir) {
         match result {

@@ -3,6 +3,11 @@
 use std::io::{self, BufRead as _, Read as _};
 
 use clap::Args;
+use rustix::{
+    event::{PollFd, PollFlags, poll},
+    fs::{FileType, fstat},
+    io::retry_on_intr,
+};
 
 use super::{Failure, Output};
 use crate::{
@@ -48,6 +53,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         .take(REQUEST_BYTES_MAX)
         .read_line(&mut request)
         .map_err(|error| Failure::error(format_args!("standard input cannot be read: {error}")))?;
+    exit_with_server();
     let (device, level) = request.trim().split_once(' ').unwrap_or((request.trim(), ""));
     let answer = answer(&settings, device, Some(level).filter(|level| !level.is_empty()));
     if let Err(error) = &answer {
@@ -55,6 +61,18 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     Output::new().line(write_answer(&answer).trim_end());
     Ok(())
+}
+
+/// Exits if the server closes the socket on standard input, for example because it has crashed. That kills the program.
+fn exit_with_server() {
+    if fstat(io::stdin()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Socket) {
+        std::thread::spawn(|| {
+            // Without requested events, only a hangup or an error ends the wait.
+            if retry_on_intr(|| poll(&mut [PollFd::new(&io::stdin(), PollFlags::empty())], None)).is_ok() {
+                std::process::exit(1);
+            }
+        });
+    }
 }
 
 /// Stands before the name of a service, because a device may have the same name.

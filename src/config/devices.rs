@@ -189,14 +189,15 @@ fn only_switches(name: &str, device: &mut Device) -> Vec<String> {
     between.map(switched).collect()
 }
 
-/// Contacts bounce for milliseconds, which is also the unit of other programs' settings.
+/// Other programs give these times in milliseconds.
 fn warn_without_unit(reading: &mut Reading<'_>) {
-    for section in reading.written.sections(Kind::Device) {
-        if let Some(Entry { text, line, .. }) = section.entry("debounce")
+    let sections = reading.written.sections(Kind::Device);
+    for (section, key) in sections.iter().flat_map(|section| [(section, "debounce"), (section, "pulse")]) {
+        if let Some(Entry { text, line, .. }) = section.entry(key)
             && input::bare(text).parse().is_ok_and(|seconds: f64| seconds >= 1.0)
         {
             reading.warnings.push(format!(
-                "line {line}: device {}: debounce = {text} is {text} seconds: for milliseconds write \"{text}ms\"",
+                "line {line}: device {}: {key} = {text} is {text} seconds: for milliseconds write \"{text}ms\"",
                 section.name
             ));
         }

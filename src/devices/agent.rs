@@ -119,6 +119,7 @@ impl Agent {
         };
         let config = Config {
             board: cluster.name(),
+            start_number: cluster.start_number(),
             list,
             devices: settings.devices.iter().map(|(name, device)| (name.clone(), device.spec())).collect(),
             allows_free_lines: settings.is_all,

@@ -143,6 +143,11 @@ impl View {
         let claims = house.claims_commands(board);
         let text = match command {
             Command::Press(held) => return self.press(device, *held).await,
+            _ if house.boards().next().is_none()
+                && !self.cluster().named_members().values().any(|name| name == board) =>
+            {
+                return Err(Failure::Device(format!("this cluster has no board {board}")));
+            }
             Command::Act(Action::Timed(..) | Action::Pulse) if !claims => {
                 return Err(Failure::Device(format!(
                     "{board} runs an older version of Solder, which has no timed commands or pulses. Upgrade it first"

@@ -28,6 +28,11 @@ impl Cluster {
         self.0.id()
     }
 
+    /// Grows with each start of this member.
+    pub fn start_number(&self) -> u64 {
+        self.0.engine.identity.starts.last().number
+    }
+
     pub fn name(&self) -> String {
         self.0.name()
     }

@@ -11,7 +11,10 @@
 //! A copied SD card has the same mark. So the key `mqtt/origin/<member>` records the name and hardware of each publishing board. If both
 //! have changed, the data is a copy and gets a new mark. A renamed board, or a card in a replacement board, keeps the mark.
 
-use std::time::{Duration, Instant};
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use super::{publication::Message, session::Session, topics::Topics};
 use crate::{
@@ -30,6 +33,15 @@ const PREFIX: &str = "solder";
 /// How long another cluster may take from finding no mark to writing its own.
 const SETTLE: Duration = Duration::from_secs(1);
 
+/// Identifies this machine, and the data directory on it.
+pub(super) fn hardware_id(data_dir: &Path) -> String {
+    let path = data_dir.canonicalize().unwrap_or_default();
+    format!(
+        "{:08x}",
+        crc32fast::hash(&[&Hardware::here().mark(0)[..], path.as_os_str().as_encoded_bytes()].concat())
+    )
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) mark: String,
@@ -42,9 +54,8 @@ impl Claim {
     }
 
     /// Reads the claim from the store. The first time, this needs a quorum.
-    pub(super) async fn of_cluster(cluster: &Cluster) -> Result<Claim, Error> {
+    pub(super) async fn of_cluster(cluster: &Cluster, hardware: &str) -> Result<Claim, Error> {
         let origin_key = Bytes::from(&*format!("{ORIGIN}{}", cluster.id()));
-        let hardware: String = Hardware::here().mark(0).iter().map(|byte| format!("{byte:02x}")).collect();
         let origin = format!("{hardware} {}", cluster.name());
         loop {
             let (rows, _) = cluster.read_here(KeyRange::single(KEY.as_bytes())).await?;

@@ -17,7 +17,8 @@ use super::{
 };
 use crate::member::Cluster;
 
-const QUERY_INTERVAL: Duration = Duration::from_secs(5);
+const QUERY_INTERVAL: Duration = Duration::from_secs(4);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a publisher may take to answer. The shorter time applies if the broker says that there is no publisher.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -79,6 +80,9 @@ pub(super) async fn stand_by(
             known = reply.board;
         }
         let is_gone = |received: Received| (received.text == OFFLINE.as_bytes()).then_some(());
-        is_online = session.find(Instant::now() + QUERY_INTERVAL, is_gone).await?.is_none();
+        is_online = session
+            .find(Instant::now() + if is_cut_off { RECHECK_INTERVAL } else { QUERY_INTERVAL }, is_gone)
+            .await?
+            .is_none();
     }
 }

@@ -85,8 +85,8 @@ fn decode(text: &str) -> Option<String> {
 }
 
 /// Publishes until it is dropped, and connects again when the broker was away.
-pub async fn publish(view: View, broker: Broker, executor: Rc<LocalExecutor<'static>>) {
-    let mut publisher = Publisher::new(view, broker.clone(), executor);
+pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc<LocalExecutor<'static>>) {
+    let mut publisher = Publisher::new(view, broker.clone(), claim::hardware_id(&data_dir), executor);
     let mut trouble = Trouble::new();
     loop {
         let begin = Instant::now();

@@ -43,6 +43,8 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(super) struct Publisher {
     view: View,
     broker: Broker,
+    /// See `claim::hardware_id`.
+    hardware: String,
     /// The user and password that the broker has accepted, as a place in `Broker::logins`.
     login: usize,
     follower: Follower,
@@ -68,9 +70,15 @@ enum Next {
 }
 
 impl Publisher {
-    pub(super) fn new(view: View, broker: Broker, executor: Rc<LocalExecutor<'static>>) -> Publisher {
+    pub(super) fn new(
+        view: View,
+        broker: Broker,
+        hardware: String,
+        executor: Rc<LocalExecutor<'static>>,
+    ) -> Publisher {
         Publisher {
             broker,
+            hardware,
             login: 0,
             follower: view.follow(),
             commands: Commands::new(view.clone(), executor),
@@ -82,7 +90,7 @@ impl Publisher {
     /// Publishes until the connection ends. `Ok`: the next one uses other topics.
     pub(super) async fn serve(&mut self) -> Result<(), String> {
         let cluster = self.view.cluster().clone();
-        let claim = Claim::of_cluster(&cluster).await.map_err(|error| error.to_string())?;
+        let claim = Claim::of_cluster(&cluster, &self.hardware).await.map_err(|error| error.to_string())?;
         let topics = Topics::new(&claim.prefix);
         if *self.publication.topics() != topics {
             self.publication = Publication::new(topics.clone());
@@ -103,7 +111,7 @@ impl Publisher {
         let verdict = election::stand_by(&mut session, &cluster, &topics).await?;
         session.close().await?;
         // Another board may have changed the claim while this one stood by.
-        if Claim::of_cluster(&cluster).await.map_err(|error| error.to_string())? != claim {
+        if Claim::of_cluster(&cluster, &self.hardware).await.map_err(|error| error.to_string())? != claim {
             return Ok(());
         }
         if let Verdict::Copy(board) = verdict {

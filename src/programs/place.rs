@@ -40,7 +40,7 @@ impl Place {
         )?;
         let answer = answer.map_err(|error| {
             format!(
-                "{} cannot be reached: {error}: try `systemctl start solder-command.socket`",
+                "{} cannot be reached: {error}: try `systemctl enable --now solder-command.socket`",
                 socket.display()
             )
         })?;

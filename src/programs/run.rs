@@ -15,20 +15,42 @@ use super::Program;
 /// What is kept of a program's output; the rest is read and dropped.
 const OUTPUT_BYTES_MAX: u64 = 4096;
 
+/// A shell that kills its process group if this process dies. Without it, a slow "on" could outlive a crash, and finish after the
+/// "off" that follows the crash.
+struct Guard(smol::process::Child);
+
+impl Guard {
+    /// Returns `None` on a system without a shell.
+    fn start() -> Option<Guard> {
+        let mut shell = std::process::Command::new("/bin/sh");
+        // Its input ends when this process does. It ignores the signals that a supervisor sends to all processes of a service.
+        shell.args(["-c", "trap '' INT TERM HUP; read line; kill -KILL 0"]).process_group(0);
+        smol::process::Command::from(shell)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .ok()
+            .map(Guard)
+    }
+}
+
 /// `last` becomes its last word. Returns what it has printed; the error is a sentence. No shell reads the words.
 pub async fn run(program: &Program, last: Option<&str>) -> Result<String, String> {
     let Some((name, words)) = program.words.split_first() else { return Err("it has no program".to_owned()) };
     let mut command = std::process::Command::new(name);
     command.args(words).args(last);
     // With all that it starts, so that all can be ended.
-    command.process_group(0);
+    let guard = last.and_then(|_| Guard::start());
+    let leader = guard.as_ref().map(|guard| guard.0.id());
+    command.process_group(leader.and_then(|id| i32::try_from(id).ok()).unwrap_or(0));
     let mut child = smol::process::Command::from(command)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|error| format!("{name} cannot be started: {error}"))?;
-    let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
+    let group = i32::try_from(leader.unwrap_or(child.id())).ok().and_then(Pid::from_raw);
     let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
         return Err(format!("{name} has no output"));
     };
@@ -44,6 +66,10 @@ pub async fn run(program: &Program, last: Option<&str>) -> Result<String, String
         }
         return Err(format!("{name} was killed: its time limit is {:?}", program.time_limit));
     };
+    // The program has ended by itself, so what it has left in the background may continue.
+    if let Some(mut guard) = guard {
+        drop(guard.0.kill());
+    }
     let status = status.map_err(|error| format!("{name} cannot be waited for: {error}"))?;
     if status.success() {
         return output.map(|text| text.trim().to_owned()).map_err(|error| format!("{name}: {error}"));

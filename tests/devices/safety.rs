@@ -109,6 +109,25 @@ fn a_clean_stop_switches_off_only_what_needs_it() {
 }
 
 #[test]
+fn a_running_program_dies_with_the_server() {
+    if skip_on_etcd() {
+        return;
+    }
+    let mut shed = Shed::start();
+    let pid = shed.folder.join("pid");
+    fs::write(
+        shed.folder.join("relay"),
+        format!("#!/bin/sh\nsleep 600 &\necho $! > {}\nwait\n", pid.display()),
+    )
+    .expect("free space");
+    ok(&shed.cluster, &["put", "devices/m0/lamp/set", "on"]);
+    until("the program runs", || shed.calls("pid").parse::<u32>().is_ok());
+    shed.cluster.kill(0);
+    let stat = format!("/proc/{}/stat", shed.calls("pid"));
+    until("its child is gone", || fs::read_to_string(&stat).map_or(true, |stat| stat.contains(") Z ")));
+}
+
+#[test]
 fn fail_safe_does_the_same_after_a_crash() {
     if skip_on_etcd() {
         return;

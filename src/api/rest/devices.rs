@@ -24,7 +24,7 @@ use crate::{
         rights::{COMMAND_BYTES_MAX, Caller, Needs, client_name},
     },
     auth::Need,
-    device::{Action, DEVICES, DeviceName, House, Overview, Part},
+    device::{Action, DEVICES, DeviceName, House, Level, Overview, Part},
     devices::{Client, Command, Done, Failure, View, When, dangling, find},
     http::{BodyError, Closed, Exchange, Head},
     input,
@@ -167,10 +167,13 @@ async fn change(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<
     let device = found(name, &overview)?;
     let client_name = query.first("as").filter(|_| matches!(caller, Caller::Open));
     let by = client(api, caller, exchange, client_name.unwrap_or("a client"));
-    let done = order(api, caller, &device, &command(&text).map_err(wrong)?, &by, when).await?;
+    let command = command(&text).map_err(wrong)?;
+    let done = order(api, caller, &device, &command, &by, when).await?;
+    let is_momentary = overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
+    let is_pulse = is_momentary && command != Command::Act(Action::Level(Level::OFF));
     let answer = json!({
         "device": device.to_string(), "state": done.state, "shared": done.is_shared, "quorum": api.member.has_leader(),
-        "notes": overview.notes,
+        "pulsed": is_pulse, "notes": overview.notes,
     });
     reply(exchange, answer.to_string().as_bytes()).await
 }
@@ -257,7 +260,7 @@ mod tests {
     fn commands() {
         let ms = Duration::from_millis;
         for (text, expected) in [
-            ("ON\n", Command::Act(Action::Level(crate::device::Level::ON))),
+            ("ON\n", Command::Act(Action::Level(Level::ON))),
             ("Pulse", Command::Act(Action::Pulse)),
             (" Toggle ", Command::Toggle),
             ("input Pull-Up", Command::Input("input pull-up".into())),

@@ -62,7 +62,7 @@ impl Devices<'_> {
             Ok(answer) => {
                 let (device, state) = (text(&answer, "device"), text(&answer, "state"));
                 let result = match action {
-                    Some(Action::Pulse) => format!("{device} was pulsed"),
+                    _ if answer["pulsed"] == true => format!("{device} was pulsed"),
                     Some(action @ Action::Timed(..)) if !state.contains(" once ") => {
                         format!("{device} is {action}")
                     }

@@ -85,12 +85,18 @@ pub(super) async fn change(
             to.board
         )));
     }
+    let is_momentary = overview.devices.get(&to.to_string()).is_some_and(|state| state.momentary);
+    if is_momentary && wire.if_unknown.is_some() {
+        return Err(Failure::error(format_args!(
+            "{to} is momentary, so only presses switch it. Leave out --if-unknown"
+        )));
+    }
     let text = wire.to_string();
     let key = to.key(&Part::Wire(from.clone()));
     let request = PutRequest { key, value: text.clone().into_bytes().into(), ..PutRequest::default() };
     session.client.put(&request).await?;
     Output::new().line(format_args!("{from} switches {to}: {text}"));
-    if trigger == Trigger::Follow && wire.if_unknown.is_none() {
+    if trigger == Trigger::Follow && wire.if_unknown.is_none() && !is_momentary {
         tell!(
             "If {from} fails or goes offline, {to} will hold its level. Add --if-unknown off to switch it off instead."
         );

@@ -21,11 +21,12 @@ impl Action {
     /// Parses `on`, `40%`, `on for 10min` or `pulse`.
     pub fn parse(given: &str) -> Result<Action, String> {
         let text = input::bare(given).to_ascii_lowercase();
-        let Some((level, time)) = text.split_once(" for ") else {
+        let Some((level, time)) = text.split_once(" for") else {
             return if text == "pulse" { Ok(Action::Pulse) } else { parse_level(given).map(Action::Level) };
         };
         let time = input::duration(time, input::SECOND).map_err(|error| truncated(&error, 160))?;
-        match parse_level(level)? {
+        let level = if ["pulse", "toggle"].contains(&level) { Level::OFF } else { parse_level(level)? };
+        match level {
             Level::OFF => Err("only \"on\" can have a duration: write for example on for 10min".to_owned()),
             _ if time.is_zero() => Err("the duration is zero: write for example on for 10min".to_owned()),
             level => Ok(Action::Timed(level, time)),

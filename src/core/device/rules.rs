@@ -72,6 +72,7 @@ impl Rules {
             _ if self.pulse.is_some() && (comes_on_by_itself || self.initial.is_on()) => {
                 Err("an output with `pulse` cannot have 'on' as its `initial` or `failsafe` level")
             }
+            (true, _) if self.pulse > self.on_max => Err("`pulse` is longer than `longest-on`"),
             _ => Ok(()),
         }
     }

@@ -171,6 +171,7 @@ impl World {
         let board = &mut self.boards[at];
         let config = Config {
             board: format!("b{at}"),
+            start_number: board.run,
             list: BoardList::default(),
             devices: board.specs(),
             allows_free_lines: false,

@@ -55,6 +55,7 @@ impl Hall {
     fn start(&mut self, local: SavedOutputs) {
         let config = Config {
             board: "hall".to_owned(),
+            start_number: 1,
             list: BoardList {
                 lines: vec![ListedLine { name: "GPIO5".into(), ..ListedLine::default() }],
                 ..BoardList::default()
@@ -310,6 +311,16 @@ fn a_command_overrides_a_wire_until_its_next_change() {
     hall.button(true);
     hall.button(false);
     assert_eq!(hall.calls(), "lamp off");
+}
+
+#[test]
+fn a_hold_wire_that_is_still_pressed_acts_again_after_a_clean_stop() {
+    let mut hall = Hall::started(Rules::default());
+    hall.put("shed/motion/info", r#"{"state":"on"}"#);
+    hall.put("hall/lamp/wire/shed/motion", "hold 1s");
+    hall.with(|controller, _| controller.stop());
+    hall.start(SavedOutputs::new());
+    assert_eq!(hall.calls(), "lamp on, lamp off, lamp off, lamp on");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     driver::LINE_RETRY,
-    output::{Cause, Output, REPLACED},
+    output::{Cause, Output, PULSING, REPLACED},
     publish::Clock,
     saved::Saved,
     sensor::{Sensor, SensorSpec},
@@ -227,14 +227,17 @@ impl Device {
         self.changed(urgency);
     }
 
+    /// Shows why a command has failed, unless the reason was only its timing.
+    pub(super) fn set_error(&mut self, answer: &Answer) {
+        let error =
+            answer.error().filter(|error| *answer != Answer::Late && ![REPLACED, PULSING].contains(error));
+        self.status.error = error.map(str::to_owned);
+    }
+
     /// Records the result of the command or press in this revision.
     pub(super) fn answer(&mut self, revision: Revision, answer: Answer) {
         if revision >= self.mailbox.answered {
-            // A command that was late or was replaced says nothing about the device.
-            self.status.error = answer
-                .error()
-                .filter(|error| answer != Answer::Late && *error != REPLACED)
-                .map(str::to_owned);
+            self.set_error(&answer);
             self.mailbox.answered = revision;
         }
         if self.mailbox.answers.len() >= ANSWERS_MAX {

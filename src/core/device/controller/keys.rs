@@ -8,6 +8,7 @@ use std::{
 use super::{
     Controller, SyncState,
     device::{Device, Urgency},
+    output::Cause,
     saved::SavedOutputs,
     source::{Observation, Source},
 };
@@ -165,7 +166,13 @@ impl Controller {
             output.sources.entry(input.clone()).or_insert_with(|| {
                 added.push(input.clone());
                 let mut source = Source::new(wire);
-                source.is_overridden = revision < self.keys.revision(name, &Part::Set);
+                // Just after a start, this board's own store may have lacked the wire.
+                source.value =
+                    device.saved.wires.get(&input.to_string()).copied().filter(|_| !self.link.has_synced);
+                let is_own = |cause: Cause| self.keys.text(name, &Part::Reason) == Some(cause.name());
+                let is_command = self.keys.has_new_command(name)
+                    || ![Cause::Start(None), Cause::Wire(input.clone())].into_iter().any(is_own);
+                source.is_overridden = is_command && revision < self.keys.revision(name, &Part::Set);
                 source
             });
         }

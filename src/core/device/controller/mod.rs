@@ -67,6 +67,8 @@ pub const START: &str = "the start of its board";
 #[derive(Clone, Debug)]
 pub struct Config {
     pub board: String,
+    /// Grows with each start of the board.
+    pub start_number: u64,
     /// The parts of `devices/<board>` that the controller does not derive from its devices.
     pub list: BoardList,
     pub devices: BTreeMap<String, Spec>,
@@ -150,7 +152,7 @@ impl Controller {
             keys: Keys::default(),
             link: Link { has_quorum: false, since, sync, is_late: true, has_synced: false },
             publisher: Publisher::new(config.report_bytes_per_day),
-            persistence: Persistence::new(durable),
+            persistence: Persistence::new(config.start_number, durable),
             unsaved: Vec::new(),
             is_stopping: false,
             is_changed: true,

@@ -30,6 +30,7 @@ const AWAITED_PULSE_MAX: Duration = Duration::from_secs(5);
 const WAITERS_MAX: usize = 16;
 
 pub(super) const REPLACED: &str = "another command replaced it";
+pub(super) const PULSING: &str = "a pulse is already running";
 
 /// Why an output is to have a level.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +115,7 @@ pub(super) struct Output {
     pub(super) intent: Intent,
     attempt: Option<Attempt>,
     /// These wait for the end of a pulse.
-    pulse_waiters: Vec<Waiter>,
+    pub(super) pulse_waiters: Vec<Waiter>,
     /// Results that the controller has not delivered yet.
     pub(super) results: Vec<(Waiter, Answer)>,
     failsafe: FailsafeState,
@@ -265,9 +266,7 @@ impl Output {
     /// Starts a command that `interpret` has accepted.
     pub(super) fn command(&mut self, now: Duration, action: Action, cause: Cause, waiter: Option<Waiter>) {
         if action == Action::Pulse && self.is_pulsing() {
-            return self
-                .results
-                .extend(waiter.map(|waiter| (waiter, Answer::Failed("a pulse is already running".into()))));
+            return self.results.extend(waiter.map(|waiter| (waiter, Answer::Failed(PULSING.into()))));
         }
         if let Some(attempt) = &mut self.attempt
             && attempt.action == action
@@ -468,22 +467,25 @@ impl Output {
 
     /// Ends all activity before the process exits. Outputs whose safety depends on this process go to their safe level.
     pub(super) fn shut_down(&mut self) {
-        let may_be_pulsing = self.has_deadline() || self.intent.cause == Cause::Deadline;
-        let is_guarded =
-            self.rules.is_guarded() || may_be_pulsing || self.sources.values().any(Source::is_holding);
         self.abandon("Solder is shutting down");
+        let is_timed = self.has_deadline();
         if self.bugs.has(Bug::StopLeavesOn) {
             return;
         }
-        if self.has_deadline() || !self.rules.restores() && self.rules.is_guarded() {
+        if is_timed || !self.rules.restores() && self.rules.is_guarded() {
             self.decide(Action::Level(Level::OFF), Cause::Shutdown);
         }
         if self.rules.failsafe.is_some() {
             self.failsafe = FailsafeState::Active;
         }
         // The wires keep their values, so after the restart they act on what their inputs have done meanwhile.
-        self.sources.values_mut().for_each(|source| source.is_frozen = true);
-        if is_guarded {
+        for source in self.sources.values_mut() {
+            source.is_frozen = true;
+            if is_timed && source.is_holding() {
+                source.value = Some(false);
+            }
+        }
+        if self.wanted() == self.rules.safe_level() {
             self.driver.retry_now();
         }
     }

@@ -20,8 +20,8 @@ use super::{
 };
 use crate::device::Level;
 
-/// Decisions made before the board has reached the cluster must outrank versions that it has not seen yet.
-pub(super) const UNSYNCED_VERSION_STEP: u64 = 1 << 24;
+/// The upper half of a version is an epoch. See [`Persistence::next_epoch`].
+const EPOCH_BITS: u32 = 32;
 
 /// Changes that no client waits for are written to the durable file once the cluster has lacked them for this long.
 const UNSHARED_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,6 +62,7 @@ type Versions = BTreeMap<String, u64>;
 
 #[derive(Default)]
 pub(super) struct Persistence {
+    start_number: u64,
     /// What the durable file holds.
     durable: Versions,
     /// A save is running. It writes these versions to the durable file, if any.
@@ -76,8 +77,14 @@ pub(super) struct Persistence {
 }
 
 impl Persistence {
-    pub(super) fn new(durable: &SavedOutputs) -> Persistence {
-        Persistence { durable: versions(durable), is_dirty: true, ..Persistence::default() }
+    pub(super) fn new(start_number: u64, durable: &SavedOutputs) -> Persistence {
+        Persistence { start_number, durable: versions(durable), is_dirty: true, ..Persistence::default() }
+    }
+
+    /// A decision made before the board has reached the cluster must outrank all versions of earlier starts, even those that this
+    /// board's store lacks. The epoch is capped, because TOML has only signed integers.
+    pub(super) fn next_epoch(&self, version: u64) -> u64 {
+        ((version >> EPOCH_BITS) + 1).max(self.start_number).min(1 << 30) << EPOCH_BITS
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -87,14 +94,20 @@ impl Persistence {
     /// Gives the state of an output a new version if it has changed.
     pub(super) fn update(&mut self, now: Duration, device: &mut Device, has_synced: bool) {
         let Some(output) = &device.output else { return };
+        let is_first_decision = device.saved_decisions == 0 && output.decisions > 0;
         let is_decision =
             std::mem::replace(&mut device.saved_decisions, output.decisions) != output.decisions;
         let mut saved =
             Saved { seen: device.mailbox.answered.0, version: device.saved.version, ..output.to_saved() };
+        if !has_synced {
+            // This board's own store may lack a wire.
+            saved.wires = device.saved.wires.clone().into_iter().chain(saved.wires).collect();
+        }
         if is_decision || saved != device.saved {
             // Without a decision, the state follows from what was restored. A newer version in the cluster is then better.
-            if has_synced || is_decision {
-                saved.version += if has_synced { 1 } else { UNSYNCED_VERSION_STEP };
+            saved.version = saved.version.saturating_add(u64::from(has_synced || is_decision));
+            if is_first_decision && !has_synced {
+                saved.version = self.next_epoch(saved.version);
             }
             // `solder fail-safe` must know of a new deadline, even if the process dies right now.
             if saved.timed && !device.saved.timed {

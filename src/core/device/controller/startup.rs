@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     Controller,
-    saved::{Saved, SavedOutputs, UNSYNCED_VERSION_STEP},
+    saved::{Saved, SavedOutputs},
 };
 use crate::{
     device::{Action, Bias, BoardList, Level, Part, Report, parse_level},
@@ -24,7 +24,7 @@ impl Controller {
             let local = local.remove(&name).map(|local| match local.version {
                 // A file of an older version is newer than the store, unless a later command has arrived.
                 0 if local.seen >= set.0 || !self.keys.has_new_command(&name) => {
-                    Saved { version: stored.version + UNSYNCED_VERSION_STEP, ..local }
+                    Saved { version: self.persistence.next_epoch(stored.version), ..local }
                 }
                 _ => local,
             });
@@ -160,7 +160,7 @@ impl Controller {
                 self.observe_own(now, &input);
             }
             let Some(device) = self.devices.get_mut(&name) else { continue };
-            device.saved.version = version + 1;
+            device.saved.version = version.saturating_add(1);
             if let Some(output) = &mut device.output {
                 output.end_startup();
                 output.is_idle &= output.driver.confirmed == Some(output.wanted());

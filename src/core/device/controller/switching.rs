@@ -228,6 +228,13 @@ impl Controller {
         for (name, device) in &mut self.devices {
             let Some(output) = &mut device.output else { continue };
             let results = std::mem::take(&mut output.results);
+            // Older versions take a command for done if a report with its revision shows its level.
+            if let Some(Waiter::Remote(revision)) = output.pulse_waiters.first()
+                && *revision > device.mailbox.answered
+            {
+                (device.mailbox.answered, device.status.error, device.outbox.due) =
+                    (*revision, None, Some(Urgency::Immediate));
+            }
             let is_throttled = output.is_throttled(timer.now);
             let pending = pending(output, is_throttled);
             if std::mem::replace(&mut device.status.pending, pending) != pending {
@@ -247,7 +254,7 @@ impl Controller {
             self.persistence.update(timer.now, device, self.link.has_synced);
             for (id, answer) in local {
                 let state = device.status.level.map(|level| level.to_string()).unwrap_or_default();
-                device.status.error = answer.error().map(str::to_owned);
+                device.set_error(&answer);
                 device.changed(Urgency::Immediate);
                 if answer == Answer::Done {
                     let version = device.saved.version;
