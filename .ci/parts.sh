@@ -109,7 +109,10 @@ part_test() {
     step bash -c "$command"
 }
 
-part_seeds() { step env SEEDS=2500..10000 cargo test --locked --test simulation -- --exact seeds; }
+part_seeds() {
+    step env SEEDS=2500..10000 cargo test --locked --test simulation -- --exact seeds
+    step env SEEDS=500..4000 cargo test --locked --test core -- --exact devices::seeds
+}
 
 # System tests of the release binary
 

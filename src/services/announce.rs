@@ -26,6 +26,9 @@ use crate::{
 /// A name may become free. And a board that has just begun to serve the same may not be known here yet.
 const AGAIN_AFTER: Duration = Duration::from_secs(20);
 
+/// Each lookup has its own sockets.
+const LOOKUPS_MAX: usize = 8;
+
 /// The names of this board's healthy services, and its networks.
 #[derive(Debug)]
 pub struct OwnNames {
@@ -73,8 +76,9 @@ async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
         // What is known to be free goes out first: a service that has recovered is found at once.
         published.set(names_of(&free), wanted.networks.clone());
         let mut has_conflict = false;
-        for name in wanted.names.difference(&free.clone()) {
-            match owner(cluster, name).await {
+        let unchecked: Vec<String> = wanted.names.difference(&free).cloned().collect();
+        for (name, owner) in owners(cluster, &unchecked).await {
+            match owner {
                 None => {
                     taken.remove(name);
                     free.insert(name.clone());
@@ -108,6 +112,18 @@ async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
 
 fn names_of(services: &BTreeSet<String>) -> BTreeSet<String> {
     services.iter().map(|name| format!("{name}.local")).collect()
+}
+
+/// Looks up the owners of these names, several at a time, because each lookup waits for answers that may never come.
+async fn owners<'a>(cluster: &Cluster, names: &'a [String]) -> Vec<(&'a String, Option<String>)> {
+    let (executor, mut owners) = (smol::LocalExecutor::new(), Vec::new());
+    for chunk in names.chunks(LOOKUPS_MAX) {
+        let lookups: Vec<_> = chunk.iter().map(|name| (name, executor.spawn(owner(cluster, name)))).collect();
+        for (name, lookup) in lookups {
+            owners.push((name, executor.run(lookup).await));
+        }
+    }
+    owners
 }
 
 /// The machine that has this name already, if it does not serve the same service.

@@ -1,7 +1,7 @@
 //! The device controller: scenarios, and a simulation of several boards with faults.
 //!
 //! ```text
-//! cargo test --test core devices::                                       a thousand seeds, and all deliberate bugs
+//! cargo test --test core devices::                                       500 seeds, and all deliberate bugs
 //! TRACE=1 SEED=17 cargo test --test core devices::seeds -- --nocapture   prints everything that happens in one seed
 //! SEEDS=0..100000 cargo test --profile soak --test core devices::seeds
 //! ```
@@ -31,7 +31,7 @@ use solder::types::{Bug, Bugs};
 use self::world::{Counts, World};
 use crate::support::seeds;
 
-const SEEDS: Range<u64> = 0..1000;
+const SEEDS: Range<u64> = 0..500;
 
 /// Each deliberate bug must be found within this many seeds.
 const SEEDS_FOR_A_BUG: u64 = 3000;
