@@ -197,7 +197,7 @@ impl Controller {
         }
     }
 
-    /// The result of [`Effect::Sync`].
+    /// The result of [`Effect::Sync`](super::Effect::Sync).
     pub fn synced(&mut self, now: Duration, rows: &[RevRecord]) {
         self.detect_stall(now);
         if self.link.sync != SyncState::Running || self.is_stopping {
