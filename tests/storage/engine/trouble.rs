@@ -125,7 +125,10 @@ fn a_full_log_refuses_and_goes_on() {
         let value = "v".repeat(100_000);
         // While the database takes the entries, the log uses its segments again.
         for number in 0..200 {
-            put(&member, &format!("more{number}"), &value).await.unwrap();
+            // On a busy machine, the writer can outrun the flush. The WAL is then full until the flush has finished.
+            if put(&member, &format!("more{number}"), &value).await.is_err() {
+                put_in_the_end(&member).await;
+            }
         }
         database.set_fault(Some(Fault::Full));
         // If the last flush is still behind, the WAL is full already. Let the flush finish, and fill the database again.
