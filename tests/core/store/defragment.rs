@@ -325,7 +325,8 @@ fn a_full_disk_is_reported_before_the_copy() {
     board.put("more", b"1".to_vec());
     board.flush();
     let hash = board.hash();
-    fs::remove_file(&ballast).expect("it is there");
+    // Deleting would not free the space while a process that another test has just forked still has the file open.
+    fs::write(&ballast, "").expect("it is there");
     board.defragment().expect("there is room now");
     assert_eq!(board.hash(), hash);
 }

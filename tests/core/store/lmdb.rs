@@ -148,7 +148,8 @@ fn a_full_disk_changes_nothing_and_work_continues_later() {
         let map_bytes = mapped_bytes(&dir.path().join("db/data.mdb"));
         assert!(map_bytes <= 4 << 20, "a full disk has no use for a map of {map_bytes} bytes");
 
-        std::fs::remove_file(&ballast).expect("it is there");
+        // Deleting would not free the space while a process that another test has just forked still has the file open.
+        std::fs::write(&ballast, "").expect("it is there");
         board.flush().expect("there is room again");
         assert_eq!(board.store.flushed(), applied);
         drop(board);
