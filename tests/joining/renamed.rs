@@ -45,7 +45,14 @@ fn commands_and_wires_follow_a_new_name() {
     assert_eq!(ok(&site, 0, &["get", "--prefix", "--keys-only", "devices/kitchen"]).trim(), "");
     ok(&site, 0, &["gpio", "press", "hall/bell"]);
     is(&site, "hall/lamp", "off");
-    is(&site, "n2/GPIO5", "on");
+    // The other board counts presses only once it has read the input under its new name.
+    until("the moved wire toggles n2/GPIO5", || {
+        let is_on = ok(&site, 1, &["gpio", "get", "n2/GPIO5"]).trim() == "on";
+        if !is_on {
+            ok(&site, 0, &["gpio", "press", "hall/bell"]);
+        }
+        is_on
+    });
 
     // What must begin with another level is not switched by the command that moves.
     let light = "[devices.light]\nline = \"GPIO17\"\ndirection = \"output\"\nlongest-on = \"1h\"\n";
