@@ -66,7 +66,7 @@ pub async fn run(program: &Program, last: Option<&str>) -> Result<String, String
         }
         return Err(format!("{name} was killed: its time limit is {:?}", program.time_limit));
     };
-    // The program has ended by itself, so what it has left in the background may continue.
+    // The program has exited normally, so what it has left in the background may continue.
     if let Some(mut guard) = guard {
         drop(guard.0.kill());
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::timer::{Backoff, Timer};
 use crate::device::Level;
 
-/// Opening a line takes a millisecond, and people who plug an expander back in do not want to wait long.
+/// Opening a line takes a millisecond, and an expander that is plugged back in should work again soon.
 pub(super) const LINE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 const PROGRAM_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 

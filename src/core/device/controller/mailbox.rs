@@ -148,7 +148,7 @@ impl Controller {
         }
     }
 
-    /// Ends a simulated press whose key is gone.
+    /// Ends a simulated press whose key was deleted.
     pub(super) fn release(&mut self, name: &str) {
         if self.devices.get_mut(name).is_some_and(|device| std::mem::take(&mut device.input.is_played)) {
             self.effects.push(Effect::Play(name.to_owned(), Level::OFF));

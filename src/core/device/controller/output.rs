@@ -75,7 +75,7 @@ impl Cause {
     }
 }
 
-/// Who gets the result of a command.
+/// The recipient of the result of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiter {
     Local(u64),
@@ -379,7 +379,7 @@ impl Output {
         }
     }
 
-    /// Turns a confirmed attempt into the intent, and answers those who wait.
+    /// Turns a confirmed attempt into the intent, and answers its waiters.
     fn complete(&mut self, timer: &mut Timer) {
         if self.driver.has(Level::OFF) {
             self.results.extend(self.pulse_waiters.drain(..).map(|waiter| (waiter, Answer::Done)));

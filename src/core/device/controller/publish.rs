@@ -111,7 +111,7 @@ impl Publisher {
         self.list = None;
     }
 
-    /// Charges a write of the durable file to the allowance for control traffic, if that has room.
+    /// Charges a write of the durable file to the allowance for control traffic, unless that is used up.
     pub(super) fn may_write_file(&mut self, timer: &mut Timer) -> bool {
         let is_allowed = timer.is_due(self.control.available_at(timer.now, ""));
         if is_allowed {
