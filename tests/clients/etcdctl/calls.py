@@ -67,6 +67,8 @@ def normalize(args: list[str], output: bytes) -> str:
         (re.escape(words["DIR"]), "DIR"),
         (r"\b\d{14,20}\b", "ID"),
         (r"\b[0-9a-f]{12,16}\b", "HEX"),
+        # etcdctl pads IDs to 16 characters with spaces, and one random ID in 16 is shorter.
+        (r"(Member|cluster) +HEX", r"\1 HEX"),
         (r"\b3\.5\.\d+\b", "3.5.N"),
         (r'("raft_term":|"ttl":)\d+', r"\1N"),
         (r'("(?:RaftTerm|DBSize|RaftIndex|RaftAppliedIndex)" : )\d+', r"\1N"),
@@ -116,7 +118,7 @@ def main() -> int:
         if re.fullmatch(r"\d+s", args[0]):
             seconds, *args = args
         status, output = etcdctl(args, given, seconds.rstrip("s"))
-        for name, pattern in (("LEASE", rb"lease (\w+) granted with"), ("MEMBER", rb"Member (\w+) added")):
+        for name, pattern in (("LEASE", rb"lease (\w+) granted with"), ("MEMBER", rb"Member +(\w+) added")):
             if found := re.match(pattern, output):
                 words[name] = found[1].decode()
         got[f"{number} {line}"] = f"{normalize(args, output)}\n=> {status}\n".lstrip("\n")
