@@ -8,16 +8,22 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use async_io::Timer;
-use futures_lite::future::yield_now;
+use futures_lite::future::{or, yield_now};
 use smol::channel::{Receiver, Sender, bounded};
 
 /// Lets one task wake another that has something to look at. If raised while no task waits, the next one to wait sees it. Raised twice, it is seen once.
 #[derive(Debug)]
 pub(crate) struct Signal(Sender<()>, Receiver<()>);
+
+impl Default for Signal {
+    fn default() -> Signal {
+        Signal::new()
+    }
+}
 
 impl Signal {
     pub(crate) fn new() -> Signal {
@@ -44,6 +50,15 @@ pub(crate) async fn moment(due: Option<Instant>) {
         None => pending().await,
     }
     yield_now().await;
+}
+
+/// Returns `None` if the work does not finish in time.
+pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    let timeout = async {
+        Timer::after(limit).await;
+        None
+    };
+    or(async { Some(work.await) }, timeout).await
 }
 
 /// A piece of work that a task does beside others.

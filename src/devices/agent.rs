@@ -10,29 +10,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_lite::future::{or, yield_now};
+use futures_lite::future::{or, race, yield_now};
 use smol::channel::Sender;
 
 use super::{
     handle::{Client, Done, Failure, Levels, Order, Request, Requests},
+    hardware::Change,
     lines::Lines,
     moving, past,
     pulses::Usage,
-    sensors,
     settings::{Device, Kind, Settings},
     state_files::StateFiles,
     sync::{self, Snapshot},
 };
 use crate::{
-    device::{
-        Answer, BoardList, Level,
-        controller::{self, Config, Controller, Effect},
-    },
+    device::controller::{self, Config, Controller, Effect},
+    device::{BoardList, Level},
     logging,
     member::{Cluster, WatchStream, changes_in},
     programs::Place,
     signal::{Job, finished, moment},
-    store::RevRecord,
     types::{Bugs, scaled},
 };
 
@@ -42,14 +39,17 @@ const LEASE_TTL: Duration = Duration::from_secs(60);
 /// The most local commands that wait for their result.
 const WAITING_MAX: usize = 1024;
 
+const WIRES_ONLY: &str = "its board is cut off from the cluster, and `when-cut-off` lets it obey only wires";
+
+type Reply = Sender<Result<Done, Failure>>;
+
 /// Runs until it is dropped. Outputs keep their levels until then.
 pub async fn run(cluster: Cluster, settings: Settings, data_dir: PathBuf, requests: Requests) {
     let mut agent = Agent::start(cluster, settings, data_dir).await;
     loop {
         agent.run_controller();
         agent.notify(&requests);
-        let event = agent.next(&requests).await;
-        let now = agent.now();
+        let (event, now) = (agent.next(&requests).await, agent.now());
         event(&mut agent, now);
         // A line that changes constantly must not starve the other tasks.
         yield_now().await;
@@ -81,7 +81,7 @@ pub(super) struct Agent {
 /// The parts of this process that wait for the agent.
 #[derive(Default)]
 struct Clients {
-    commands: BTreeMap<u64, Sender<Result<Done, Failure>>>,
+    commands: BTreeMap<u64, Reply>,
     last_id: u64,
     followers: Vec<Sender<()>>,
     stopping: Option<Sender<()>>,
@@ -104,9 +104,7 @@ impl Agent {
         let files = StateFiles::new(&data_dir, &cluster.id().to_string());
         let (reader, names) = (files.clone(), renaming.names);
         let (local, durable) = smol::unblock(move || {
-            if !names.is_empty() {
-                past::rename(&data_dir, &names);
-            }
+            past::rename(&data_dir, &names);
             reader.read(&names)
         })
         .await;
@@ -208,30 +206,21 @@ impl Agent {
         }
     }
 
-    fn spawn<T: 'static>(
-        &mut self,
-        work: impl Future<Output = T> + 'static,
-        then: impl FnOnce(&mut Agent, Duration, T) + 'static,
-    ) {
-        self.jobs.push(Box::pin(async move {
-            let result = work.await;
-            Box::new(move |agent: &mut Agent, now| then(agent, now, result)) as Request
-        }));
+    fn spawn<T: 'static>(&mut self, work: impl Future<Output = T> + 'static, handler: impl Handler<T>) {
+        self.jobs.push(Box::pin(then(work, handler)));
     }
 
     fn drive(&mut self, name: String, level: Level) {
         let device = &self.devices[&name];
         if let Kind::Command(program) = &device.kind {
             let running = self.programs.clone().run(name.clone(), program.clone(), Some(level.to_string()));
-            return self.spawn(running, move |agent, now, result| {
-                agent.controller.driven(now, &name, result.map(drop))
-            });
+            return self
+                .spawn(running, move |agent, now, ran| agent.controller.driven(now, &name, ran.map(drop)));
         }
-        let (was_open, is_pwm) = (self.lines.has(&name), matches!(device.kind, Kind::Pwm(_)));
+        let was_open = self.lines.has(&name);
         let result = self.lines.drive(&name, device, level);
         if let Some(has_levels) = self.lines.has_levels(&name).filter(|_| !was_open) {
-            let levels =
-                if has_levels || is_pwm { controller::Levels::Dimmable } else { controller::Levels::OnOff };
+            let levels = if has_levels { controller::Levels::Dimmable } else { controller::Levels::OnOff };
             self.controller.set_levels(&name, levels);
             self.list_lines();
         }
@@ -241,13 +230,11 @@ impl Agent {
     fn measure(&mut self, name: String) {
         let Kind::Sensor(sensor) = self.devices[&name].kind.clone() else { return };
         let (scale, last) = (sensor.scale, self.last_readings.get(&name).copied());
-        self.spawn(
-            sensors::read(self.programs.clone(), name.clone(), sensor, last),
-            move |agent, now, result| {
-                agent.last_readings.extend(result.iter().map(|number| (name.clone(), *number)));
-                agent.controller.measured(now, &name, result.map(|number| number * scale));
-            },
-        );
+        let reading = sensor.source.read(self.programs.clone(), name.clone(), last);
+        self.spawn(reading, move |agent, now, result| {
+            agent.last_readings.extend(result.iter().map(|number| (name.clone(), *number)));
+            agent.controller.measured(now, &name, result.map(|number| number * scale));
+        });
     }
 
     fn play(&mut self, name: &str, level: Level) -> Result<(), String> {
@@ -262,34 +249,26 @@ impl Agent {
 
     /// Waits for the next event, and returns its handler.
     async fn next(&mut self, requests: &Requests) -> Request {
-        let (cluster, had_quorum) = (&self.cluster, self.has_quorum);
-        let quorum = async {
-            cluster.leader_change(had_quorum).await;
-            Box::new(move |agent: &mut Agent, now| {
-                agent.has_quorum = !had_quorum;
-                agent.controller.set_quorum(now, !had_quorum);
-            }) as Request
-        };
-        let synced = async {
-            let Snapshot { rows, watch } = finished(&mut self.syncing).await;
-            Box::new(move |agent: &mut Agent, now| {
-                agent.watch = Some(watch);
-                agent.controller.synced(now, &rows);
-            }) as Request
-        };
+        let quorum = then(self.cluster.leader_change(self.has_quorum), |agent, now, ()| {
+            agent.has_quorum = !agent.has_quorum;
+            agent.controller.set_quorum(now, agent.has_quorum);
+        });
+        let synced = then(finished(&mut self.syncing), |agent, now, (rows, watch)| {
+            agent.watch = Some(watch);
+            agent.controller.synced(now, &rows);
+        });
         let changed = async {
             let Some(watch) = &mut self.watch else { return pending().await };
-            let events = watch.next().await.ok().and_then(|message| changes_in(message.what));
-            let rows: Option<Vec<RevRecord>> =
-                events.map(|events| events.iter().map(|event| event.record.clone()).collect());
-            Box::new(move |agent: &mut Agent, now| match rows {
-                Some(rows) => agent.controller.keys_changed(now, &rows),
-                None => {
-                    agent.watch = None;
-                    agent.controller.watch_lost();
-                }
-            }) as Request
+            let events = changes_in(watch.next().await.ok()?.what)?;
+            Some(Vec::from_iter(events.iter().map(|event| event.record.clone())))
         };
+        let changed = then(changed, |agent, now, rows| match rows {
+            Some(rows) => agent.controller.keys_changed(now, &rows),
+            None => {
+                agent.watch = None;
+                agent.controller.watch_lost();
+            }
+        });
         let job = poll_fn(|context| {
             for at in 0..self.jobs.len() {
                 if let Poll::Ready(handler) = self.jobs[at].as_mut().poll(context) {
@@ -300,71 +279,41 @@ impl Agent {
             Poll::Pending
         });
         let asked = async {
-            match requests.receiver.recv().await {
-                Ok(request) => request,
-                Err(_) => pending().await,
-            }
+            if let Ok(request) = requests.receiver.recv().await { request } else { pending().await }
         };
-        let sensed = async {
-            let (name, change) = poll_fn(|context| self.lines.poll(context)).await;
-            Box::new(move |agent: &mut Agent, now| agent.line_changed(now, &name, change)) as Request
-        };
-        let due = async {
-            moment(self.controller.next_wakeup().and_then(|at| self.started.checked_add(at))).await;
-            Box::new(|_: &mut Agent, _| ()) as Request
-        };
+        let edge = poll_fn(|context| self.lines.poll(context));
+        let sensed = then(edge, |agent, now, (name, change)| agent.line_changed(now, &name, change));
+        let wakeup = self.controller.next_wakeup().and_then(|at| self.started.checked_add(at));
         // The quorum comes first, because it tells how old the changes of keys are. Timers are checked after every event.
         let from_cluster = or(quorum, or(synced, changed));
         // Neither a busy line nor a busy cluster may starve the other.
-        or(job, or(futures_lite::future::race(from_cluster, futures_lite::future::race(asked, sensed)), due))
-            .await
+        or(job, or(race(from_cluster, race(asked, sensed)), then(moment(wakeup), |_, _, ()| ()))).await
     }
 
-    pub(super) fn line_changed(
-        &mut self,
-        now: Duration,
-        name: &str,
-        change: std::io::Result<super::hardware::Change>,
-    ) {
+    pub(super) fn line_changed(&mut self, now: Duration, name: &str, change: std::io::Result<Change>) {
         match change {
             Ok(change) => self.controller.input_changed(now, name, change.is_on, change.edges),
             Err(error) => {
+                let error = format!("its line is gone, and will be used again when it is back: {error}");
                 self.lines.release(name);
-                self.controller.lost(
-                    now,
-                    name,
-                    format!("its line is gone, and will be used again when it is back: {error}"),
-                );
+                self.controller.lost(now, name, error);
                 self.list_lines();
             }
         }
     }
 
     /// Starts a command that was given on this board.
-    pub(super) fn order(
-        &mut self,
-        now: Duration,
-        name: &str,
-        order: Order,
-        by: &Client,
-        reply: Sender<Result<Done, Failure>>,
-    ) {
+    pub(super) fn order(&mut self, now: Duration, name: &str, order: Order, by: &Client, reply: Reply) {
         let id = self.clients.last_id + 1;
+        let is_busy = self.clients.commands.len() >= WAITING_MAX;
         let started = match order {
-            _ if !by.is_here && self.controller.is_wires_only(name) => {
-                Err("its board is cut off from the cluster, and `when-cut-off` lets it obey only wires"
-                    .to_owned())
-            }
-            _ if self.clients.commands.len() >= WAITING_MAX => {
-                Err("too many commands are waiting. Try again later".to_owned())
-            }
-            Order::Press(is_pressed) => {
-                let played =
-                    self.controller.check_press(name).and_then(|()| self.play(name, is_pressed.into()));
+            _ if !by.is_here && self.controller.is_wires_only(name) => Err(WIRES_ONLY.to_owned()),
+            _ if is_busy => Err("too many commands are waiting. Try again later".to_owned()),
+            Order::Press(is_on) => {
+                let played = self.controller.check_press(name).and_then(|()| self.play(name, is_on.into()));
                 let state = self.controller.level(name).map(|level| level.to_string()).unwrap_or_default();
-                let done = Done { state, is_shared: self.has_quorum };
                 return drop(
-                    reply.try_send(done.unless(played.map_or_else(Answer::Failed, |()| Answer::Done))),
+                    reply.try_send(Done { state, is_shared: self.has_quorum }.unless(played.into())),
                 );
             }
             Order::Act(action) => self.controller.command(now, name, Some(action), &by.name, id),
@@ -391,24 +340,30 @@ impl Agent {
 
     /// Tells the other parts of this process what has changed.
     fn notify(&mut self, requests: &Requests) {
-        requests
-            .reported
-            .update(|reported| super::Reported { bytes: self.controller.written_bytes(), ..reported });
+        requests.reported.update(|old| super::Reported { bytes: self.controller.written_bytes(), ..old });
         self.tell_listeners();
         if self.controller.take_changed() {
-            // A follower whose channel is full has yet to look at the previous change.
-            self.clients
-                .followers
-                .retain(|follower| !follower.try_send(()).is_err_and(|error| error.is_closed()));
+            self.clients.followers.retain(|follower| follower.force_send(()).is_ok());
         }
         if let Some(stopped) = self.clients.stopping.take_if(|_| self.controller.has_stopped()) {
             self.clients.has_stopped = true;
             let mut reports = self.controller.reports(self.now()).into_values();
-            let is_safe = reports.all(|report| report.direction != "output" || report.error.is_empty());
+            let is_safe =
+                reports.all(|report| report.device.direction != "output" || report.error.is_empty());
             let files = self.files.clone();
             self.spawn(smol::unblock(move || files.mark_stopped(is_safe)), move |_, _, ()| drop(stopped));
         }
     }
+}
+
+trait Handler<T>: FnOnce(&mut Agent, Duration, T) + 'static {}
+
+impl<T, F: FnOnce(&mut Agent, Duration, T) + 'static> Handler<T> for F {}
+
+/// Waits for an event, and returns the request that handles it.
+async fn then<T: 'static>(event: impl Future<Output = T>, handler: impl Handler<T>) -> Request {
+    let value = event.await;
+    Box::new(move |agent, now| handler(agent, now, value))
 }
 
 /// The Unix time at which a clock that now shows `elapsed` showed zero. `None`: the system clock has not been set.

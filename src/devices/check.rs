@@ -22,50 +22,34 @@ pub fn check_hardware(settings: &Settings) -> Vec<String> {
         let found = match &device.kind {
             _ if device.has_line() && no_lines.is_some() => continue,
             Kind::Command(program) | Kind::Sensor(Sensor { source: Source::Program(program), .. }) => {
-                program_fault(&program.words).map_or(Ok(None), Err)
+                check_file(Path::new(program.words.first().map_or("", String::as_str)), true)
             }
-            Kind::Sensor(Sensor { source: Source::File(file), .. }) => file_fault(file).map_or(Ok(None), Err),
+            Kind::Sensor(Sensor { source: Source::File(file), .. }) => check_file(file, false),
             _ => hardware.find(device),
         };
-        match found {
-            Err(fault) => faults.push(format!("device {name}: {fault}")),
-            Ok(Some(place)) => {
-                // The settings show it if both write the same.
-                if let Some((other, line)) = places.insert(place, (name, &device.line))
-                    && line != device.line
-                {
-                    faults.push(format!(
-                        "devices {other} and {name} have the same line: {line} is {}. Only one of them can work",
-                        device.line
-                    ));
-                }
-            }
-            Ok(None) => {}
+        let place = found.map_err(|fault| faults.push(format!("device {name}: {fault}"))).ok().flatten();
+        let (own, other) = (&device.line, place.and_then(|place| places.insert(place, (name, &device.line))));
+        // Reading the config reports it if both are written in the same way.
+        if let Some((other, line)) = other.filter(|(_, line)| line != own) {
+            faults.push(format!(
+                "devices {other} and {name} have the same line: {line} is {own}. Only one of them can work"
+            ));
         }
     }
     faults
 }
 
-fn file_fault(file: &Path) -> Option<String> {
-    match fs::metadata(file) {
-        Ok(about) if about.is_dir() => {
-            Some(format!("{} is a folder, not a file with a number", file.display()))
-        }
-        Ok(_) => None,
-        Err(error) => Some(format!("{} cannot be read: {error}", file.display())),
-    }
-}
-
-fn program_fault(words: &[String]) -> Option<String> {
-    let program = words.first()?;
-    match fs::metadata(program) {
-        Ok(about) if !about.is_file() => Some(format!("{program} is no program")),
-        Ok(about) if about.permissions().mode() & 0o111 == 0 => {
-            Some(format!("{program} cannot be run: try `sudo chmod +x {program}`"))
-        }
-        Ok(_) => None,
-        Err(error) => Some(format!("{program} cannot be run: {error}")),
-    }
+/// A file has no place on a chip, so this never returns one.
+fn check_file(path: &Path, is_program: bool) -> Result<Option<String>, String> {
+    let (file, verb) = (path.display(), if is_program { "run" } else { "read" });
+    let about = fs::metadata(path).map_err(|error| format!("{file} cannot be {verb}: {error}"))?;
+    let is_executable = about.permissions().mode() & 0o111 != 0;
+    Err(match is_program {
+        true if !about.is_file() => format!("{file} is no program"),
+        true if !is_executable => format!("{file} cannot be run: try `sudo chmod +x {file}`"),
+        false if about.is_dir() => format!("{file} is a folder, not a file with a number"),
+        _ => return Ok(None),
+    })
 }
 
 #[cfg(test)]

@@ -6,21 +6,19 @@ use std::{
 };
 
 use async_io::Timer;
-use futures_lite::future::or;
 
 use super::{
-    facts,
     handle::{Client, Done, Failure, Order},
     view::View,
 };
 use crate::{
     device::{
-        Action, Answer, DEVICES, DeviceName, Health, House, Level, Part,
+        Action, Answer, DEVICES, DeviceName, Health, House, Level, Part, Report,
         remote::{RemoteCommand, Step, Withdrawal},
         txn::{delete, if_unchanged, put},
     },
     member::{WatchStream, changes_in},
-    signal::moment,
+    signal::within,
     store::RevRecord,
     types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest},
 };
@@ -30,6 +28,8 @@ const LEASE_TTL: Duration = Duration::from_secs(20);
 
 /// How many leased commands in a row are skipped to find the command before them.
 const EARLIER_MAX: usize = 8;
+
+const NO_TIMERS: &str = "which has no timed commands or pulses. Upgrade it first";
 
 /// What a device is to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,14 +54,23 @@ pub enum When {
 /// A command for another board, as it is written.
 struct Outgoing<'a> {
     device: &'a DeviceName,
-    part: Part,
     text: &'a str,
     by: &'a str,
-    is_leased: bool,
-    /// The board claims and answers this command.
-    is_claimed: bool,
-    /// If the board does not respond, the command stays for it.
-    may_wait: bool,
+    delivery: Delivery,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    /// On a lease. The board claims and answers the command.
+    Claimed,
+    /// On a lease, for a version that does not claim commands.
+    Leased,
+    /// Without a lease, and withdrawn if the board does not respond.
+    Plain,
+    /// Without a lease, and left for the board if it does not respond.
+    Waiting,
+    /// In the key `press`, on a lease.
+    Press,
 }
 
 impl Outgoing<'_> {
@@ -109,7 +118,7 @@ impl View {
         let key = format!("{DEVICES}{}", device.board);
         for range in [KeyRange::single(key.as_bytes()), KeyRange::prefix(format!("{key}/").as_bytes())] {
             for row in &self.cluster().read_here(range).await?.0 {
-                facts::hear(&mut house, row);
+                house.apply(row);
                 if row.key == device.key(&Part::Set) {
                     set = row.rev.main;
                 }
@@ -140,135 +149,105 @@ impl View {
             return Err(Failure::Away(format!("{board} is away, so the command was not given")));
         }
         let is_momentary = state.as_ref().is_some_and(|state| state.momentary);
+        let is_pulse = |action: &Action| *action == Action::Pulse || is_momentary && action.level().is_on();
+        let is_member = || self.cluster().named_members().values().any(|name| name == board);
         let claims = house.claims_commands(board);
+        let rejected = |reason: &str| Err(Failure::Device(reason.to_owned()));
         let text = match command {
-            Command::Press(held) => return self.press(device, *held).await,
-            _ if house.boards().next().is_none()
-                && !self.cluster().named_members().values().any(|name| name == board) =>
-            {
-                return Err(Failure::Device(format!("this cluster has no board {board}")));
+            Command::Press(held) => {
+                let press = |text| Outgoing { device, text, by, delivery: Delivery::Press };
+                self.send(&press("on")).await?;
+                Timer::after(*held).await;
+                return self.send(&press("off")).await;
+            }
+            _ if house.boards().next().is_none() && !is_member() => {
+                return rejected(&format!("this cluster has no board {board}"));
             }
             Command::Act(Action::Timed(..) | Action::Pulse) if !claims => {
-                return Err(Failure::Device(format!(
-                    "{board} runs an older version of Solder, which has no timed commands or pulses. Upgrade it first"
-                )));
+                return rejected(&format!("{board} runs an older version of Solder, {NO_TIMERS}"));
             }
-            Command::Act(action)
-                if when == When::Back
-                    && action.level().is_on()
-                    && (is_momentary || *action == Action::Pulse) =>
-            {
-                return Err(Failure::Device(
-                    "a pulse cannot wait for its board. Leave out --when-back".to_owned(),
-                ));
+            Command::Act(action) if when == When::Back && is_pulse(action) => {
+                return rejected("a pulse cannot wait for its board. Leave out --when-back");
             }
             Command::Act(action) => action.to_string(),
-            Command::Toggle => {
-                let unknown =
-                    || Failure::Device("its state is unknown. Switch it on or off instead".to_owned());
-                Level::from(!state.and_then(|state| state.is_wanted_on()).ok_or_else(unknown)?).to_string()
-            }
+            Command::Toggle => match state.and_then(|state| state.is_wanted_on()) {
+                Some(is_on) => Level::from(!is_on).to_string(),
+                None => return rejected("its state is unknown. Switch it on or off instead"),
+            },
             Command::Input(text) => text.clone(),
         };
-        // Version 0.1 forgets the level of an output when the lease of its command expires.
-        let is_leased = !matches!(command, Command::Input(_))
-            && (claims || when == When::Now && house.acknowledges(board));
-        let outgoing = Outgoing {
-            device,
-            part: Part::Set,
-            text: &text,
-            by,
-            is_leased,
-            is_claimed: claims && is_leased,
-            may_wait: when == When::Back && !is_leased,
+        let may_lease = !matches!(command, Command::Input(_));
+        let delivery = match when {
+            _ if may_lease && claims => Delivery::Claimed,
+            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of its command expires.
+            When::Now if may_lease && house.acknowledges(board) => Delivery::Leased,
+            When::Now => Delivery::Plain,
+            When::Back => Delivery::Waiting,
         };
+        let outgoing = Outgoing { device, text: &text, by, delivery };
         if !is_offline {
             match self.send(&outgoing).await {
                 Err(Failure::Away(_)) if when == When::Back => {}
                 result => return result,
             }
         }
-        let outgoing = Outgoing { is_leased: false, ..outgoing };
-        self.write(&outgoing).await?;
+        self.write(&Outgoing { delivery: Delivery::Waiting, ..outgoing }).await?;
         Ok(Done { state: outgoing.waiting_state(), is_shared: true })
-    }
-
-    async fn press(&self, device: &DeviceName, held: Duration) -> Result<Done, Failure> {
-        let outgoing = |text| Outgoing {
-            device,
-            part: Part::Press,
-            text,
-            by: "",
-            is_leased: true,
-            is_claimed: false,
-            may_wait: false,
-        };
-        self.send(&outgoing("on")).await?;
-        Timer::after(held).await;
-        self.send(&outgoing("off")).await
     }
 
     /// Writes a command and waits for its result.
     async fn send(&self, outgoing: &Outgoing<'_>) -> Result<Done, Failure> {
-        let mut result = self.follow_command(outgoing, self.write(outgoing).await?).await;
+        let mut result = self.try_send(outgoing).await;
         // The board was just coming back. It has certainly not executed the command.
         if matches!(result, Ok((Answer::Late, _))) {
-            result = self.follow_command(outgoing, self.write(outgoing).await?).await;
+            result = self.try_send(outgoing).await;
         }
         let (answer, state) = result?;
         Done { state, is_shared: true }.unless(answer)
     }
 
     /// Returns the board's answer with the state of the device.
-    async fn follow_command(
-        &self,
-        outgoing: &Outgoing<'_>,
-        revision: Revision,
-    ) -> Result<(Answer, String), Failure> {
-        let device = outgoing.device;
-        let expected = if outgoing.part == Part::Set { outgoing.text } else { "" };
-        let expected = (!outgoing.is_claimed).then(|| expected.to_owned());
+    async fn try_send(&self, outgoing: &Outgoing<'_>) -> Result<(Answer, String), Failure> {
+        let (&Outgoing { device, text, delivery, .. }, revision) = (outgoing, self.write(outgoing).await?);
+        let expected = if delivery == Delivery::Press { "" } else { text };
+        let expected = (delivery != Delivery::Claimed).then(|| expected.to_owned());
         let (mut command, mut step) = RemoteCommand::new(&device.board, revision, expected);
         let mut reports =
             self.cluster().watch_after(KeyRange::single(device.key(&Part::Info)), revision).ok();
         loop {
             step = match step {
-                Step::Wait(time) => {
-                    let timeout = async {
-                        moment(Some(Instant::now() + time)).await;
-                        None
-                    };
-                    match or(async { Some(next_answer(&command, &mut reports).await) }, timeout).await {
-                        Some(answer) => return Ok(answer),
-                        None => command.timed_out(),
-                    }
+                Step::Wait(time) => match within(time, next_answer(&command, &mut reports)).await {
+                    Some(answer) => return Ok(answer),
+                    None => command.timed_out(),
+                },
+                Step::Withdraw if delivery == Delivery::Waiting => {
+                    return Ok((Answer::Done, outgoing.waiting_state()));
                 }
-                Step::Withdraw if outgoing.may_wait => return Ok((Answer::Done, outgoing.waiting_state())),
                 Step::Withdraw => {
                     command.withdrawn(self.withdraw(outgoing, revision).await.unwrap_or(Withdrawal::Failed))
                 }
-                Step::GiveUp(Answer::Unknown(reason)) => {
-                    return Err(Failure::Unknown(Failure::unknown(&reason)));
-                }
-                Step::GiveUp(answer) => {
-                    return Err(Failure::Away(answer.error().unwrap_or_default().to_owned()));
-                }
+                Step::GiveUp(Answer::Unknown(reason)) => return Err(Failure::unknown(&reason)),
+                Step::GiveUp(answer) => return Err(Failure::Away(answer.error().unwrap_or_default().into())),
             }
         }
     }
 
     /// Returns the revision of the command.
-    async fn write(&self, outgoing: &Outgoing<'_>) -> Result<Revision, Failure> {
-        let lease = if outgoing.is_leased { self.lease().await? } else { LeaseId::NONE };
-        let asked = (outgoing.part == Part::Set).then_some((&Part::Asked, outgoing.by));
-        let parts = asked.into_iter().chain([(&outgoing.part, outgoing.text)]);
-        let success = parts.map(|(part, value)| put(outgoing.device.key(part), value, lease)).collect();
+    async fn write(
+        &self,
+        &Outgoing { device, text, by, delivery }: &Outgoing<'_>,
+    ) -> Result<Revision, Failure> {
+        let is_plain = matches!(delivery, Delivery::Plain | Delivery::Waiting);
+        let lease = if is_plain { LeaseId::NONE } else { self.lease().await? };
+        let put = |part, value: &str| put(device.key(&part), value, lease);
+        let success = match delivery {
+            Delivery::Press => vec![put(Part::Press, text)],
+            _ => vec![put(Part::Asked, by), put(Part::Set, text)],
+        };
         match self.cluster().txn(TxnRequest { success, ..TxnRequest::default() }).await {
             Ok(committed) => Ok(committed.revision),
             Err(error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady)) => {
-                Err(Failure::Unknown(Failure::unknown(&format!(
-                    "the cluster did not confirm the command ({error})"
-                ))))
+                Err(Failure::unknown(&format!("the cluster did not confirm the command ({error})")))
             }
             Err(error) => {
                 self.0.command_lease.set(None);
@@ -279,9 +258,7 @@ impl View {
 
     /// Commands that follow each other share a lease, because granting one is a write on every board.
     async fn lease(&self) -> Result<LeaseId, Error> {
-        if let Some((lease, _)) =
-            self.0.command_lease.get().filter(|(_, granted)| granted.elapsed() < LEASE_TTL / 2)
-        {
+        if let Some((lease, _)) = self.0.command_lease.get().filter(|(_, at)| at.elapsed() < LEASE_TTL / 2) {
             return Ok(lease);
         }
         let lease = self.cluster().keep_lease(None, LEASE_TTL).await?;
@@ -290,8 +267,8 @@ impl View {
     }
 
     async fn withdraw(&self, outgoing: &Outgoing<'_>, revision: Revision) -> Result<Withdrawal, Error> {
-        let (device, key) = (outgoing.device, outgoing.device.key(&outgoing.part));
-        if outgoing.part == Part::Press {
+        let (device, key) = (outgoing.device, outgoing.device.key(&Part::Press));
+        if outgoing.delivery == Delivery::Press {
             self.replace(&key, revision, vec![delete(KeyRange::single(key.clone()))]).await?;
             return Ok(Withdrawal::Unclaimed);
         }
@@ -299,11 +276,8 @@ impl View {
             return Ok(Withdrawal::Unclaimed);
         }
         let (reason, _) = self.cluster().read_here(KeyRange::single(device.key(&Part::Reason))).await?;
-        Ok(if reason.iter().any(|row| row.rev.main > revision) {
-            Withdrawal::TooLate
-        } else {
-            Withdrawal::Unclaimed
-        })
+        let is_claimed = reason.iter().any(|row| row.rev.main > revision);
+        Ok(if is_claimed { Withdrawal::TooLate } else { Withdrawal::Unclaimed })
     }
 
     /// Replaces the command of this revision with the one before it. Returns false if `set` has changed since.
@@ -328,14 +302,11 @@ impl View {
                 Err(Error::Compacted(_)) => break,
                 read => read?.0,
             };
-            let row = |part: &Part| rows.iter().find(|row| row.key == device.key(part));
-            let Some(set) = row(&Part::Set) else { break };
+            let Some(set) = rows.iter().find(|row| row.key == device.key(&Part::Set)) else { break };
             at = set.rev.main;
             if set.lease.is_none() {
-                let value = |part: Part| {
-                    row(&part).filter(|row| row.rev.main >= at).map(|row| (part, row.value.clone()))
-                };
-                return Ok([Part::Set, Part::Asked, Part::Reason].into_iter().filter_map(value).collect());
+                let value = |row: &RevRecord| Some((DeviceName::of_key(&row.key)?.1, row.value.clone()));
+                return Ok(rows.iter().filter(|row| row.rev.main >= at).filter_map(value).collect());
             }
         }
         Ok(BTreeMap::new())
@@ -348,14 +319,10 @@ impl View {
 
 /// Waits for the report that answers a command. It waits forever if the watch has failed, so the command times out.
 async fn next_answer(command: &RemoteCommand, reports: &mut Option<WatchStream>) -> (Answer, String) {
-    let answer = |row: &RevRecord| {
-        facts::report(&row.value).and_then(|report| Some((command.answer(&report)?, report.state)))
-    };
     while let Some(watch) = reports {
-        let Some(events) = watch.next().await.ok().and_then(|message| changes_in(message.what)) else {
-            break;
-        };
-        if let Some(answer) = events.iter().find_map(|event| answer(&event.record)) {
+        let Some(events) = watch.next().await.ok().and_then(|next| changes_in(next.what)) else { break };
+        let mut reports = events.iter().filter_map(|event| Report::parse(&event.record.value));
+        if let Some(answer) = reports.find_map(|report| Some((command.answer(&report)?, report.state))) {
             return answer;
         }
     }

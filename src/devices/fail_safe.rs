@@ -1,6 +1,6 @@
 //! Drives outputs to their safe level after the server has died. The systemd unit runs this as `ExecStopPost`.
 
-use std::{path::Path, thread};
+use std::{collections::BTreeMap, path::Path, thread};
 
 use super::{
     hardware::Hardware,
@@ -15,33 +15,24 @@ pub fn drive_to_safe_levels(settings: &Settings, data_dir: &Path) -> Vec<(String
     if live.is_safe {
         return Vec::new();
     }
-    let mut outputs = settings.devices.clone();
-    let timed = live.outputs.iter().filter(|(_, saved)| saved.timed).map(|(name, _)| name);
-    outputs.retain(|name, device| {
-        device.is_output() && (device.rules.is_guarded() || timed.clone().any(|timed| timed == name))
-    });
-    outputs.extend(
-        timed
-            .filter(|name| !settings.devices.contains_key(*name))
-            .map(|name| (name.clone(), Device::free_line(name, None))),
-    );
-    // A program that must not run without need is left alone if its output is known to be safe.
-    outputs.retain(|name, device| {
-        let is_safe = live
-            .outputs
-            .get(name)
-            .is_some_and(|saved| !saved.timed && saved.level() == device.rules.safe_level());
-        device.rules.runs_at_startup || !is_safe
-    });
+    let is_needed = |(name, device): &(&String, &Device)| {
+        let saved = live.outputs.get(*name);
+        let is_timed = saved.is_some_and(|saved| saved.timed);
+        // A program that must not run without need is left alone if its output is known to be safe.
+        let is_safe = saved.is_some_and(|saved| saved.level() == device.rules.safe_level());
+        is_timed || device.rules.is_guarded() && (device.rules.runs_at_startup || !is_safe)
+    };
+    let free_lines = live.outputs.keys().map(|name| (name.clone(), Device::free_line(name, None)));
+    let devices: BTreeMap<String, Device> = free_lines.chain(settings.devices.clone()).collect();
+    let outputs = devices.iter().filter(|(_, device)| device.is_output()).filter(is_needed);
     // One thread each, so that a program that hangs delays no other output.
     thread::scope(|scope| {
-        let threads: Vec<_> = outputs
-            .iter()
-            .map(|(name, device)| (name, scope.spawn(|| drive(settings, name, device))))
-            .collect();
-        let result =
-            |thread: thread::ScopedJoinHandle<'_, _>| thread.join().expect("a panic aborts the process");
-        threads.into_iter().map(|(name, thread)| (name.clone(), result(thread))).collect()
+        let start = |(name, device): (&String, &Device)| {
+            let (name, device) = (name.clone(), device.clone());
+            scope.spawn(move || (name.clone(), drive(settings, &name, &device)))
+        };
+        let threads: Vec<_> = outputs.map(start).collect();
+        threads.into_iter().map(|thread| thread.join().expect("a panic aborts the process")).collect()
     })
 }
 

@@ -11,33 +11,22 @@ pub fn find(given: &str, overview: &Overview) -> Result<DeviceName, String> {
         format!("no board {:?} has published devices: see `solder gpio list`", wanted.board)
     })?;
     let line = line_of_pin(&wanted.name)?;
-    let own = || {
-        let own = overview.devices.iter().filter_map(|(name, state)| Some((DeviceName::exact(name)?, state)));
-        own.filter(|(name, _)| name.board == board)
-    };
+    let all = overview.devices.iter().filter_map(|(name, state)| Some((DeviceName::exact(name)?, state)));
+    let own = || all.clone().filter(|(name, _)| name.board == board);
+    let lines = overview.boards.get(&board).map(|board| &*board.lines).unwrap_or_default();
+    let place = lines.iter().find(|known| known.name == line).map(|known| &known.place);
     let exact = own().find(|(name, _)| name.name == wanted.name);
     let alike = || own().find(|(name, _)| name.name.to_lowercase() == wanted.name.to_lowercase());
-    let by_line =
-        || own().find(|(_, state)| state.line == line || place(&board, &line, overview) == Some(&state.line));
+    let by_line = || own().find(|(_, state)| state.line == line || place == Some(&state.line));
     if let Some((name, _)) = exact.or_else(alike).or_else(by_line) {
         return Ok(name);
     }
-    let lines = overview.boards.get(&board).map(|board| &*board.lines).unwrap_or_default();
     if let Some(free) = lines.iter().find(|free| free.name == line || free.place == line) {
         return Ok(DeviceName::new(&board, &free.name));
     }
     let names: Vec<String> = own().map(|(name, _)| name.to_string()).collect();
-    Err(if names.is_empty() {
-        format!("{wanted} is not there: {board} has no devices")
-    } else {
-        format!("{wanted} is not there: {board} has {}", names.join(", "))
-    })
-}
-
-/// The chip's label and number of a line that has a name.
-fn place<'a>(board: &str, line: &str, overview: &'a Overview) -> Option<&'a String> {
-    let lines = &overview.boards.get(board)?.lines;
-    lines.iter().find(|known| known.name == line).map(|known| &known.place)
+    let names = if names.is_empty() { "no devices".to_owned() } else { names.join(", ") };
+    Err(format!("{wanted} is not there: {board} has {names}"))
 }
 
 fn board(given: &str, overview: &Overview) -> Option<String> {
@@ -45,10 +34,8 @@ fn board(given: &str, overview: &Overview) -> Option<String> {
     let names = || overview.boards.keys().map(String::as_str).chain(of_devices.clone());
     let exact = names().find(|name| *name == given);
     let alike = || names().find(|name| name.to_lowercase() == given.to_lowercase());
-    let by_host = || {
-        let is_host = |board: &&String| overview.boards[*board].host.to_lowercase() == given.to_lowercase();
-        overview.boards.keys().find(is_host).map(String::as_str)
-    };
+    let mut boards = overview.boards.iter();
+    let by_host = || Some(&**boards.find(|(_, one)| one.host.to_lowercase() == given.to_lowercase())?.0);
     exact.or_else(alike).or_else(by_host).map(str::to_owned)
 }
 

@@ -2,13 +2,12 @@
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
-use async_io::Timer;
-use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
 
 use super::agent::Agent;
 use crate::{
     device::{Action, Answer, Bias, Level, Report},
+    signal::within,
     types::Error,
 };
 
@@ -52,7 +51,7 @@ impl Done {
     pub(super) fn unless(self, answer: Answer) -> Result<Done, Failure> {
         match answer {
             Answer::Done => Ok(self),
-            Answer::Unknown(reason) => Err(Failure::Unknown(Failure::unknown(&reason))),
+            Answer::Unknown(reason) => Err(Failure::unknown(&reason)),
             failed => Err(Failure::Device(failed.error().unwrap_or_default().to_owned())),
         }
     }
@@ -71,8 +70,8 @@ pub enum Failure {
 }
 
 impl Failure {
-    pub(super) fn unknown(reason: &str) -> String {
-        format!("the outcome is unknown: {reason}. Check the device with `solder gpio get`")
+    pub(super) fn unknown(reason: &str) -> Failure {
+        Failure::Unknown(format!("the outcome is unknown: {reason}. Check the device with `solder gpio get`"))
     }
 }
 
@@ -156,17 +155,15 @@ impl Handle {
         let (name, by) = (name.to_owned(), by.clone());
         let order = move |agent: &mut Agent, now, reply| agent.order(now, &name, order, &by, reply);
         let done = self.begin(1, order).await.recv().await;
-        done.unwrap_or_else(|_| Err(Failure::Unknown(Failure::unknown("Solder is shutting down"))))
+        done.unwrap_or_else(|_| Err(Failure::unknown("Solder is shutting down")))
     }
 
     /// Rejects further commands, and waits until the outputs that need it are at their safe level.
     pub async fn stop(&self) {
         let stopped = async { _ = self.begin(1, |agent, _, stopped| agent.stop(stopped)).await.recv().await };
-        let timeout = async {
-            Timer::after(STOP_TIMEOUT).await;
+        if within(STOP_TIMEOUT, stopped).await.is_none() {
             log::error!("stopping, although some outputs have not confirmed their safe level");
-        };
-        or(stopped, timeout).await;
+        }
     }
 
     /// The devices as they are at this moment, whether the cluster knows it or not.
@@ -198,10 +195,7 @@ impl Handle {
 
     /// `None`: the agent has ended.
     async fn ask<T: 'static>(&self, work: impl FnOnce(&mut Agent, Duration) -> T + 'static) -> Option<T> {
-        let answer = |agent: &mut Agent, now, answer: Sender<T>| {
-            // A client that has gone needs no answer.
-            let _ = answer.try_send(work(agent, now));
-        };
+        let answer = |agent: &mut Agent, now, reply: Sender<T>| _ = reply.try_send(work(agent, now));
         self.begin(1, answer).await.recv().await.ok()
     }
 

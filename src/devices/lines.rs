@@ -27,10 +27,8 @@ impl Lines {
     /// Lists all lines of the board. A board whose devices are all LEDs or programs does not need any.
     pub(super) fn list(&self, are_needed: bool) -> Vec<ListedLine> {
         let level = if are_needed { log::Level::Warn } else { log::Level::Info };
-        let lines = self.hardware.lines();
-        lines
-            .inspect_err(|error| log::log!(level, "cannot list the lines of this board: {error}"))
-            .unwrap_or_default()
+        let failed = |error: &String| log::log!(level, "cannot list the lines of this board: {error}");
+        self.hardware.lines().inspect_err(failed).unwrap_or_default()
     }
 
     /// Sets an output. If its line is not open or does not respond, this opens it with that level.

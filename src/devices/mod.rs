@@ -9,12 +9,10 @@ mod agent;
 mod check;
 mod control;
 pub mod dangling;
-mod facts;
 mod fail_safe;
 mod find;
 mod handle;
 mod hardware;
-mod label;
 mod lines;
 mod moving;
 mod names;
@@ -24,7 +22,6 @@ mod places;
 mod pulses;
 mod rename;
 mod retired;
-mod sensors;
 mod settings;
 mod state_files;
 mod sync;
@@ -34,7 +31,6 @@ pub use self::{
     agent::run,
     check::check_hardware,
     control::{Command, When},
-    facts::{hear, list, report},
     fail_safe::drive_to_safe_levels,
     find::find,
     handle::{Client, Done, Failure, Handle, Levels, Order, PinCall, PinError, Reported, Requests},

@@ -30,18 +30,13 @@ pub(super) struct Mover {
 
 /// Returns what was renamed according to this board's own store.
 pub(super) async fn begin(cluster: &Cluster, devices: &BTreeMap<String, Device>) -> (Renaming, Mover) {
-    let mut mover =
-        Mover { devices: Rc::new(devices.clone()), revision: Revision(i64::MAX), is_done: Rc::default() };
-    let renaming = match read(cluster).await {
-        Ok((rows, revision)) => {
-            mover.revision = revision;
-            mover.plan(cluster, &rows)
-        }
-        Err(error) => {
-            log::info!("cannot read the keys of devices yet: {error}. Outputs start without them");
-            Renaming::default()
-        }
+    let read = read(cluster).await;
+    let failed = |error: &Error| {
+        log::info!("cannot read the keys of devices yet: {error}. Outputs start without them")
     };
+    let (rows, revision) = read.inspect_err(failed).unwrap_or((Vec::new(), Revision(i64::MAX)));
+    let mover = Mover { devices: Rc::new(devices.clone()), revision, is_done: Rc::default() };
+    let renaming = mover.plan(cluster, &rows);
     renaming.renamed.iter().for_each(|text| log::info!("{text}"));
     renaming.undecided.iter().for_each(|text| log::warn!("{text}"));
     (renaming, mover)
@@ -49,53 +44,46 @@ pub(super) async fn begin(cluster: &Cluster, devices: &BTreeMap<String, Device>)
 
 /// Reads the lists and wires of all boards, and all keys of the names that this board has or had.
 async fn read(cluster: &Cluster) -> Result<(Vec<RevRecord>, Revision), Error> {
-    let (id, others) = (cluster.id(), cluster.named_members());
-    let is_foreign = |board: &str| {
-        board != cluster.name() && others.iter().any(|(other, name)| *other != id && name == board)
-    };
-    let is_needed = |key: &[u8]| {
-        DeviceName::of_key(key).is_none_or(|(device, part)| {
-            matches!(part, Part::Wire(_) | Part::Set) || !is_foreign(&device.board)
-        })
+    let others = other_names(cluster);
+    let is_needed = |key: &[u8]| match DeviceName::of_key(key) {
+        None | Some((_, Part::Wire(_) | Part::Set)) => true,
+        Some((device, _)) => device.board == cluster.name() || !others.contains(&device.board),
     };
     cluster.read_matching(KeyRange::prefix(DEVICES.as_bytes()), Revision(0), is_needed).await
+}
+
+fn other_names(cluster: &Cluster) -> BTreeSet<String> {
+    cluster.named_members().into_iter().filter(|(id, _)| *id != cluster.id()).map(|(_, name)| name).collect()
 }
 
 impl Mover {
     fn plan(&self, cluster: &Cluster, rows: &[RevRecord]) -> Renaming {
         let (board, former_name, member) = (cluster.name(), cluster.former_name(), cluster.id());
-        let others = cluster.named_members().into_iter().filter(|(id, _)| *id != member);
-        let others: BTreeSet<String> = others.map(|(_, name)| name).collect();
         let (former_name, devices, revision) = (former_name.as_deref(), &*self.devices, self.revision);
-        rename(&Start { board: &board, member, former_name, others: &others, devices, revision }, rows)
+        rename(
+            &Start { board: &board, member, former_name, others: &other_names(cluster), devices, revision },
+            rows,
+        )
     }
 
     /// Returns once the cluster has all keys under their current names.
     pub(super) async fn finish(&self, cluster: &Cluster) -> Result<(), Error> {
-        if self.is_done.get() {
-            return Ok(());
-        }
-        match self.move_keys(cluster).await {
-            Err(Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge) => {
-                log::warn!(
-                    "the commands and wires of renamed devices keep their old names, because they are too many or too long"
-                );
+        // The transaction fails only if a client has changed one of the keys since they were read.
+        while !self.is_done.get() {
+            cluster.read_barrier().await?;
+            let Some(request) = self.plan(cluster, &read(cluster).await?.0).request else { break };
+            match cluster.txn(request).await {
+                Err(Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge) => {
+                    log::warn!(
+                        "commands and wires of renamed devices keep their old names: too many or too long"
+                    );
+                    break;
+                }
+                moved => self.is_done.set(moved?.succeeded),
             }
-            moved => moved?,
         }
         cluster.forget_former_name();
         self.is_done.set(true);
         Ok(())
-    }
-
-    async fn move_keys(&self, cluster: &Cluster) -> Result<(), Error> {
-        // The transaction fails only if a client has changed one of the keys since they were read.
-        loop {
-            cluster.read_barrier().await?;
-            let Some(request) = self.plan(cluster, &read(cluster).await?.0).request else { return Ok(()) };
-            if cluster.txn(request).await?.succeeded {
-                return Ok(());
-            }
-        }
     }
 }

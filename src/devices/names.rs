@@ -25,11 +25,8 @@ pub fn line_of_pin(name: &str) -> Result<String, String> {
     let lower = name.to_ascii_lowercase();
     let number = |prefix: &str| lower.strip_prefix(prefix).and_then(|rest| rest.trim().parse::<u8>().ok());
     if let Some(pin) = number("pin") {
-        let line = PINS.iter().position(|known| *known == pin);
-        return match line {
-            Some(line) => Ok(format!("GPIO{line}")),
-            None => Err(format!("pin {pin} is no line: it is power or ground, or there is no such pin")),
-        };
+        let line = PINS.iter().position(|known| *known == pin).map(|line| format!("GPIO{line}"));
+        return line.ok_or(format!("pin {pin} is no line: it is power or ground, or there is no such pin"));
     }
     Ok(number("gpio").map_or_else(|| name.to_owned(), |line| format!("GPIO{line}")))
 }

@@ -48,22 +48,17 @@ impl Agent {
         match call {
             PinCall::IsOutput(line) => Ok(self.is_output(line).into()),
             PinCall::MakeInput(line) => {
-                self.make(line, |device| match &device.kind {
-                    Kind::Input(_) => None,
-                    _ => Some(Device { kind: Kind::Input(Duration::ZERO), ..device.clone() }),
-                })?;
+                self.make(line, Device::is_output, |device| device.kind = Kind::Input(Duration::ZERO))?;
                 Ok(self.is_output(line).into())
             }
             PinCall::MakeOutput(line) => self.make_output(line),
-            PinCall::Pull(line, bias) => {
-                self.make(line, |device| (device.bias != bias).then(|| Device { bias, ..device.clone() }))
-            }
-            PinCall::Filter(line, microseconds) => self.make(line, |device| {
+            PinCall::Pull(line, bias) => self.make(line, |_| true, |device| device.bias = bias),
+            PinCall::Filter(line, microseconds) => {
                 let kind = Kind::Input(Duration::from_micros(microseconds.into()));
-                (!device.is_output() && device.kind != kind).then(|| Device { kind, ..device.clone() })
-            }),
+                self.make(line, |device| !device.is_output(), |device| device.kind = kind)
+            }
             PinCall::Read(line) => {
-                self.make(line, |_| None)?;
+                self.make(line, |_| false, |_| ())?;
                 let level = self.name_of(line).and_then(|name| self.controller.level(&name));
                 Ok(level.is_some_and(Level::is_on).into())
             }
@@ -87,10 +82,7 @@ impl Agent {
     }
 
     fn make_output(&mut self, line: u32) -> Result<u32, PinError> {
-        self.make(line, |device| match &device.kind {
-            Kind::Input(_) => Some(Device { kind: Kind::Output(Drive::default()), ..device.clone() }),
-            _ => None,
-        })
+        self.make(line, |device| !device.is_output(), |device| device.kind = Kind::Output(Drive::default()))
     }
 
     /// Makes an output of the line, if its settings allow that, and returns the device.
@@ -98,11 +90,8 @@ impl Agent {
         self.make_output(line)?;
         let name = self.name_of(line).ok_or(PinError::Missing)?;
         // The program may run on another machine.
-        if self.devices[&name].is_output() && !self.controller.is_wires_only(&name) {
-            Ok(name)
-        } else {
-            Err(PinError::Refused)
-        }
+        let is_allowed = self.devices[&name].is_output() && !self.controller.is_wires_only(&name);
+        is_allowed.then_some(name).ok_or(PinError::Refused)
     }
 
     /// The cluster is told once the program has paused.
@@ -112,20 +101,22 @@ impl Agent {
         Ok(())
     }
 
-    /// Makes a device of a free line, or changes one that a program has made.
-    fn make(&mut self, line: u32, change: impl Fn(&Device) -> Option<Device>) -> Result<u32, PinError> {
-        let name = match self.name_of(line) {
-            Some(name) if self.configured.contains(&name) => return Ok(0),
-            Some(name) => name,
-            None => format!("GPIO{line}"),
-        };
-        let before = self.devices.get(&name).cloned();
-        let plain = || Device::plain(&name, Kind::Input(Duration::ZERO));
-        let wanted = match &before {
-            Some(device) => change(device),
-            None => Some(change(&plain()).unwrap_or_else(plain)),
-        };
-        let Some(wanted) = wanted else { return Ok(0) };
+    /// Makes a device of a free line. Changes the device if the condition holds, unless the config defines it.
+    fn make(
+        &mut self,
+        line: u32,
+        applies: fn(&Device) -> bool,
+        change: impl FnOnce(&mut Device),
+    ) -> Result<u32, PinError> {
+        let name = self.name_of(line).unwrap_or_else(|| format!("GPIO{line}"));
+        let before = self.devices.get(&name);
+        let mut wanted = before.cloned().unwrap_or_else(|| Device::plain(&name, Kind::Input(Duration::ZERO)));
+        if applies(&wanted) {
+            change(&mut wanted);
+        }
+        if self.configured.contains(&name) || before == Some(&wanted) {
+            return Ok(0);
+        }
         self.lines.release(&name);
         self.controller.add(self.now(), &name, wanted.spec());
         self.devices.insert(name.clone(), wanted);
@@ -152,8 +143,7 @@ impl Agent {
 
     fn levels_now(&self) -> Levels {
         let number = |device: &Device| device.line.strip_prefix("GPIO")?.parse::<u32>().ok();
-        let on =
-            self.devices.iter().filter(|(name, _)| self.controller.level(name).is_some_and(Level::is_on));
+        let on = self.devices.iter().filter(|(name, _)| self.controller.level(name) > Some(Level::OFF));
         let bits = on.filter_map(|(_, device)| number(device)).filter(|line| *line < LINES);
         bits.fold(0, |levels, line| levels | 1 << line)
     }

@@ -6,23 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::device::{BoardList, ListedLine};
 
-/// What a line's user begins with if that is a device.
-const USER: &str = "solder ";
-
-/// The kernel keeps this much of a user.
-const USER_BYTES_MAX: usize = 31;
-
 /// A line, by the label of its chip and its number where they are known, and whether it is an output.
 pub(super) type Place = (String, bool);
 
 /// The devices of a list with their places. `known`: names that the board's keys have, among which a name that was cut is found again.
 pub(super) fn places(list: &BoardList, known: &BTreeSet<String>) -> BTreeMap<String, Place> {
     let listed = list.devices.iter().flatten();
-    let listed = listed
-        .map(|(name, device)| (name.clone(), (place(list, &device.line), device.direction == "output")));
+    let listed =
+        listed.map(|(name, one)| (name.clone(), (place(list, &one.line), one.direction == "output")));
     let mut places: BTreeMap<String, Place> = listed.collect();
     for line in list.lines.iter().filter(|_| list.devices.is_none()) {
-        if let Some(name) = user(line).and_then(|name| whole(name, known)) {
+        if let Some(name) = line.device().and_then(|name| whole(name, known)) {
             places.entry(name).or_insert_with(|| (line.place.clone(), line.direction == "output"));
         }
     }
@@ -41,15 +35,10 @@ pub(super) fn place(list: &BoardList, line: &str) -> String {
     found.map_or(line, |one| &one.place).to_owned()
 }
 
-/// The device that uses the line. The name may be cut.
-fn user(line: &ListedLine) -> Option<&str> {
-    line.user.strip_prefix(USER).filter(|name| !name.is_empty())
-}
-
 /// `None`: the name was cut, and more than one name begins like that, or none.
 fn whole(name: &str, known: &BTreeSet<String>) -> Option<String> {
     // A letter of several bytes is cut as a whole.
-    if name.len() + USER.len() + char::MAX.len_utf8() <= USER_BYTES_MAX || known.contains(name) {
+    if name.len() + char::MAX.len_utf8() <= ListedLine::DEVICE_BYTES_MAX || known.contains(name) {
         return Some(name.to_owned());
     }
     let mut longer = known.iter().filter(|known| known.starts_with(name));
@@ -60,7 +49,6 @@ fn whole(name: &str, known: &BTreeSet<String>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::devices::facts;
 
     #[test]
     fn devices_of_both_builds() {
@@ -69,7 +57,7 @@ mod tests {
             {"name":"ID_SDA","place":"pinctrl-bcm2711:0","direction":"input","user":"solder door"},
             {"name":"GPIO4","place":"pinctrl-bcm2711:4","direction":"output","user":"solder a name that is too lo"},
             {"name":"GPIO5","place":"pinctrl-bcm2711:5","direction":"input","user":"w1"}]"#;
-        let parse = |text: String| facts::list(text.as_bytes()).expect("a list");
+        let parse = |text: String| BoardList::parse(text.as_bytes()).expect("a list");
         let known = BTreeSet::from(["a name that is too long".to_owned(), "lamp".to_owned()]);
         let at = |number: u32, is_output| (format!("pinctrl-bcm2711:{number}"), is_output);
         let expected =

@@ -57,12 +57,9 @@ impl Agent {
         };
         channel.period = match (usage, channel.pulses) {
             (Usage { pulses: Pulses::Servo, .. }, None) => SERVO_PERIOD,
-            (Usage { pulses: Pulses::Servo, .. }, Some(_)) | (Usage { period: None, .. }, _) => {
-                channel.period
-            }
-            (Usage { period: Some(period), .. }, None) => period,
+            (Usage { pulses: Pulses::Servo, .. } | Usage { period: None, .. }, _) => channel.period,
             // The longest pulse has to fit.
-            (Usage { period: Some(period), .. }, Some((_, longest))) => period.max(longest),
+            (Usage { period: Some(period), .. }, pulses) => period.max(pulses.unwrap_or_default().1),
         };
         Some(channel)
     }
@@ -71,9 +68,7 @@ impl Agent {
     pub(super) fn set_share(&mut self, now: Duration, line: u32, share: Level) -> Result<u32, PinError> {
         let usage = Usage { pulses: Pulses::Pwm, ..self.usage(line) };
         let level = match self.channel(line, usage) {
-            Some(channel) if channel.pulses.is_some() => {
-                channel.level(channel.period.mul_f64(share.fraction()))
-            }
+            Some(servo) if servo.pulses.is_some() => servo.level(servo.period.mul_f64(share.fraction())),
             Some(_) => share,
             // Any output can be off or on all the time.
             None if share == Level::OFF || share == Level::ON => share,
@@ -85,12 +80,8 @@ impl Agent {
     /// The share in millionths.
     pub(super) fn share(&self, line: u32) -> Result<u32, PinError> {
         let (usage, level) = self.pulses(line, Pulses::Pwm)?;
-        let share = match self.channel(line, usage) {
-            Some(channel) if channel.pulses.is_some() => {
-                channel.pulse(level).as_secs_f64() / channel.period.as_secs_f64()
-            }
-            _ => return Ok(level.as_millionths()),
-        };
+        let servo = self.channel(line, usage).filter(|channel| channel.pulses.is_some());
+        let share = servo.map_or(level.fraction(), |servo| servo.pulse(level).div_duration_f64(servo.period));
         Ok((share * f64::from(Level::ON.as_millionths())).round() as u32)
     }
 

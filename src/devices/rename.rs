@@ -17,7 +17,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    facts,
     places::{Place, place, places},
     settings::Device,
 };
@@ -71,21 +70,14 @@ pub(super) fn rename(start: &Start<'_>, rows: &[RevRecord]) -> Renaming {
     let mut renaming = Renaming::default();
     let moves = Moves::find(start, rows, &mut renaming);
     let after = moves.apply(rows);
-    let is_moved = |(key, row): &(&Bytes, &&RevRecord)| **key != row.key;
-    let is_same = !after.iter().any(|entry| is_moved(&entry)) && after.len() == rows.len();
-    if is_same {
-        renaming.renamed.clear();
-        renaming.rows = rows.to_vec();
-        return renaming;
+    if after.len() == rows.len() && after.iter().all(|(key, row)| *key == row.key) {
+        return Renaming { rows: rows.to_vec(), renamed: Vec::new(), ..renaming };
     }
-    let list = moves.own_list();
-    let (known, _) = moves.list().unzip();
-    let value: Bytes = serde_json::to_vec(&list).expect("texts").into();
-    renaming.rows =
-        after.iter().map(|(key, row)| RevRecord { key: (*key).clone(), ..(**row).clone() }).collect();
-    renaming.rows.retain(|row| row.key != list_key(start.board));
-    let own = known.map(|row| RevRecord { key: list_key(start.board), value: value.clone(), ..row.clone() });
-    renaming.rows.extend(own);
+    let key = BoardList::key(start.board);
+    let value: Bytes = serde_json::to_vec(&moves.own_list()).expect("texts").into();
+    let others = after.iter().filter(|(other, _)| **other != key);
+    renaming.rows = others.map(|(key, row)| RevRecord { key: key.clone(), ..(*row).clone() }).collect();
+    renaming.rows.extend(moves.list().map(|(row, _)| RevRecord { key, value: value.clone(), ..row.clone() }));
     if start.others.contains(start.board) {
         renaming.undecided.push(format!(
             "another member is called {0}, too, so the commands and wires of this board's devices are not moved to {0}: give one of the \
@@ -111,9 +103,8 @@ type After<'a> = BTreeMap<Bytes, &'a RevRecord>;
 
 impl<'a> Moves<'a> {
     fn find(start: &'a Start<'a>, rows: &'a [RevRecord], renaming: &mut Renaming) -> Moves<'a> {
-        let lists = rows.iter().filter_map(|row| {
-            Some((board_of(&row.key)?, (row, facts::list(&row.value).unwrap_or_default())))
-        });
+        let list = |row: &'a RevRecord| (row, BoardList::parse(&row.value).unwrap_or_default());
+        let lists = rows.iter().filter_map(|row| Some((BoardList::board_of(&row.key)?, list(row))));
         let mut lists: BTreeMap<&str, (&RevRecord, BoardList)> = lists.collect();
         let member = start.member.to_string();
         let is_ours = |board: &str| match lists.get(board).map_or("", |(_, list)| &list.member) {
@@ -121,35 +112,31 @@ impl<'a> Moves<'a> {
             "" => board == start.board || start.former_name == Some(board),
             other => other == member,
         };
-        let boards: BTreeSet<&str> =
-            lists.keys().copied().chain(start.former_name).chain([start.board]).collect();
-        let boards: Vec<&str> = boards.into_iter().filter(|board| is_ours(board)).collect();
-        let mut moves =
-            Moves { start, names: BTreeMap::from([(start.board, BTreeMap::new())]), lists: BTreeMap::new() };
+        let boards = lists.keys().copied().chain(start.former_name).chain([start.board]);
+        let boards: BTreeSet<&str> = boards.filter(|board| is_ours(board)).collect();
+        let names = BTreeMap::from([(start.board, BTreeMap::new())]);
+        let mut moves = Moves { start, names, lists: BTreeMap::new() };
         for board in boards {
             let known = known_names(board, rows);
-            if board != start.board && start.others.contains(board) {
-                if !known.is_empty() {
-                    renaming.undecided.push(format!(
-                        "this board was called {board}, and another member has that name now: the commands and wires below \
-                         {DEVICES}{board}/ stay there. Give them again for {}",
-                        start.board
-                    ));
-                }
+            let (own, is_taken) = (start.board, board != start.board && start.others.contains(board));
+            if is_taken && !known.is_empty() {
+                renaming.undecided.push(format!(
+                    "this board was called {board}, and another member has that name now: the commands and wires below \
+                     {DEVICES}{board}/ stay there. Give them again for {own}"
+                ));
+            } else if board != own && !known.is_empty() {
+                let text = format!(
+                    "this board was called {board}: the commands and wires of its devices move to {own}"
+                );
+                renaming.renamed.push(text);
+            }
+            if is_taken {
                 continue;
             }
-            if board != start.board && !known.is_empty() {
-                renaming.renamed.push(format!(
-                    "this board was called {board}: the commands and wires of its devices move to {}",
-                    start.board
-                ));
-            }
             let list = lists.remove(board);
-            let names = list
-                .as_ref()
-                .map_or_else(BTreeMap::new, |(_, list)| moves.of_board(board, list, &known, renaming));
+            let names = list.as_ref().map(|(_, list)| moves.of_board(board, list, &known, renaming));
             moves.lists.extend(list.map(|list| (board, list)));
-            moves.names.insert(board, names);
+            moves.names.insert(board, names.unwrap_or_default());
         }
         moves
     }
@@ -164,12 +151,10 @@ impl<'a> Moves<'a> {
     ) -> BTreeMap<String, String> {
         let (before, now) = (places(list, known), self.start.devices);
         let places_now =
-            now.iter().map(|(name, device)| (name.clone(), (place(list, &device.line), device.is_output())));
+            now.iter().map(|(name, one)| (name.clone(), (place(list, &one.line), one.is_output())));
         let (old, new) = (by_place(before.clone()), by_place(places_now));
-        let next =
-            old.into_iter().filter_map(|(place, old)| Some((old, (new.get(&place)?.clone(), place.0))));
-        let mut next: BTreeMap<String, (String, String)> =
-            next.filter(|(old, (new, _))| old != new).collect();
+        let next = old.into_iter().filter_map(|(at, old)| Some((old, (new.get(&at)?.clone(), at.0))));
+        let mut next = BTreeMap::from_iter(next.filter(|(old, (new, _))| old != new));
         let follows: BTreeSet<String> = next.values().map(|(new, _)| new.clone()).collect();
         let firsts: Vec<String> = next.keys().filter(|name| !follows.contains(*name)).cloned().collect();
         for first in firsts {
@@ -202,26 +187,25 @@ impl<'a> Moves<'a> {
         next.into_iter().map(|(old, (new, _))| (old, new)).collect()
     }
 
+    fn is_configured(&self, device: &DeviceName) -> bool {
+        device.board == self.start.board && self.start.devices.contains_key(&device.name)
+    }
+
     /// The present name of a device, in a key that was written in revision `changed`.
     fn now(&self, device: &DeviceName, changed: Revision) -> DeviceName {
         let Some(names) = self.names.get(&*device.board) else { return device.clone() };
-        let is_today = device.board == self.start.board && changed > self.start.revision;
-        if is_today && self.start.devices.contains_key(&device.name) {
+        if changed > self.start.revision && self.is_configured(device) {
             return device.clone();
         }
         DeviceName::new(self.start.board, names.get(&device.name).unwrap_or(&device.name))
     }
 
     fn apply<'r>(&self, rows: &'r [RevRecord]) -> After<'r> {
-        // A device may have commands under several of its names.
-        let mut commanded: BTreeMap<DeviceName, (Revision, DeviceName)> = BTreeMap::new();
-        for row in rows {
-            if let Some((device, Part::Set)) = DeviceName::of_key(&row.key) {
-                let newest = commanded.entry(self.now(&device, row.rev.main));
-                let this = (row.rev.main, device);
-                newest.and_modify(|newest| *newest = newest.clone().max(this.clone())).or_insert(this);
-            }
-        }
+        // A device may have commands under several of its names. The newest one is inserted last.
+        let commands = rows.iter().filter_map(|row| Some((row.rev.main, DeviceName::of_key(&row.key)?)));
+        let commands = BTreeSet::from_iter(commands.filter(|(_, (_, part))| *part == Part::Set));
+        let commanded =
+            commands.into_iter().map(|(at, (device, _))| (self.now(&device, at), device)).collect();
         let mut after = After::new();
         for row in rows {
             let Some(key) = self.new_key(row, &commanded) else { continue };
@@ -234,15 +218,10 @@ impl<'a> Moves<'a> {
     }
 
     /// `None`: the row goes.
-    fn new_key(
-        &self,
-        row: &RevRecord,
-        commanded: &BTreeMap<DeviceName, (Revision, DeviceName)>,
-    ) -> Option<Bytes> {
+    fn new_key(&self, row: &RevRecord, commanded: &BTreeMap<DeviceName, DeviceName>) -> Option<Bytes> {
         let Some((device, part)) = DeviceName::of_key(&row.key) else {
-            let is_former = board_of(&row.key)
-                .is_some_and(|board| board != self.start.board && self.names.contains_key(board));
-            return (!is_former).then(|| row.key.clone());
+            let is_former = |board| board != self.start.board && self.names.contains_key(board);
+            return (!BoardList::board_of(&row.key).is_some_and(is_former)).then(|| row.key.clone());
         };
         let changed = row.rev.main;
         let now = self.now(&device, changed);
@@ -253,13 +232,11 @@ impl<'a> Moves<'a> {
             Part::Saved => (now == device).then(|| row.key.clone()),
             // The others say what `set` is.
             Part::Set | Part::Reason | Part::Asked | Part::Info => match commanded.get(&now) {
-                Some((_, newest)) => (*newest == device).then(|| now.key(&part)),
+                Some(newest) => (*newest == device).then(|| now.key(&part)),
                 None => (now == device).then(|| row.key.clone()),
             },
             Part::State | Part::Press => {
-                let is_used =
-                    device.board == self.start.board && self.start.devices.contains_key(&device.name);
-                (now == device || is_used).then(|| row.key.clone())
+                (now == device || self.is_configured(&device)).then(|| row.key.clone())
             }
         }
     }
@@ -278,36 +255,33 @@ impl<'a> Moves<'a> {
         let mut devices = list.devices.unwrap_or_default();
         devices.retain(|name, _| !is_renamed(name));
         devices.extend(self.start.devices.iter().map(|(name, device)| {
-            let direction = if device.is_output() { "output" } else { "input" }.to_owned();
-            (name.clone(), Listed { line: device.line.clone(), direction, ..Listed::default() })
+            let (line, direction) = (device.line.clone(), crate::device::direction(device.is_output()));
+            (name.clone(), Listed { line, direction, ..Listed::default() })
         }));
         BoardList { member: self.start.member.to_string(), devices: Some(devices), ..list }
     }
 
     fn request(&self, rows: &[RevRecord], after: &After<'_>, list: Bytes) -> TxnRequest {
         let own = self.start.board;
-        let is_there = |key: &Bytes| rows.iter().any(|row| row.key == *key);
+        let is_there = |key: &&Bytes| rows.iter().any(|row| row.key == **key);
         // In this order, a reason comes before its `set`, as in reports.
-        let mut puts = BTreeMap::from([(list_key(own), list)]);
-        let mut gone: BTreeSet<Bytes> =
-            rows.iter().map(|row| &row.key).filter(|key| !after.contains_key(*key)).cloned().collect();
+        let mut puts = BTreeMap::from([(BoardList::key(own), list)]);
+        let mut gone =
+            BTreeSet::from_iter(rows.iter().map(|row| &row.key).filter(|key| !after.contains_key(*key)));
         for (key, row) in after.iter().filter(|(key, row)| **key != row.key) {
             let Some((device, part)) = DeviceName::of_key(key) else { continue };
             match part {
                 Part::Wire(_) | Part::Label => drop(puts.insert(key.clone(), row.value.clone())),
                 // A command with a time limit has had its time. The board writes what came of it.
-                Part::Set if !row.lease.is_none() => {
-                    gone.extend(Some(key.clone()).filter(|key| is_there(key)))
-                }
+                Part::Set if !row.lease.is_none() => gone.extend(Some(key).filter(is_there)),
                 Part::Set => {
                     // With a reason of the same revision, the board takes `set` for its own: it has begun with that command already.
                     // After a crash, its store may have lacked a command that it had executed. That one has been acknowledged.
                     let reason = after.get(&device.key(&Part::Reason));
-                    if row.rev.main <= self.start.revision
-                        || reason.is_some_and(|reason| reason.rev.main >= row.rev.main)
-                    {
-                        let reason = reason.map(|row| row.value.clone());
-                        puts.insert(device.key(&Part::Reason), reason.unwrap_or_else(|| b"a client".into()));
+                    let is_acknowledged = reason.is_some_and(|reason| reason.rev.main >= row.rev.main);
+                    if row.rev.main <= self.start.revision || is_acknowledged {
+                        let reason = reason.map_or_else(|| b"a client".into(), |row| row.value.clone());
+                        puts.insert(device.key(&Part::Reason), reason);
                     }
                     puts.insert(key.clone(), row.value.clone());
                 }
@@ -315,51 +289,37 @@ impl<'a> Moves<'a> {
             }
         }
         // What is left of a former board goes as a whole.
-        let former: Vec<String> =
-            self.names.keys().filter(|board| **board != own).map(|board| below(board)).collect();
-        gone.retain(|key| {
-            !puts.contains_key(key) && !former.iter().any(|board| key.starts_with(board.as_bytes()))
-        });
-        let gone = gone.into_iter().map(KeyRange::single);
-        let former = former.iter().map(|board| KeyRange::prefix(board.as_bytes()));
-        let puts = puts.into_iter().map(|(key, value)| put(key, value, LeaseId::NONE));
-        let ops: Vec<TxnOp> = gone.chain(former).map(delete).chain(puts).collect();
-        let nested = |ops: &[TxnOp]| {
-            TxnOp::Txn(Box::new(TxnRequest { success: ops.to_vec(), ..TxnRequest::default() }))
-        };
-        TxnRequest {
-            compare: self.conditions(rows, after),
-            success: ops.chunks(OPS_MAX).map(nested).collect(),
-            failure: Vec::new(),
-        }
+        let former =
+            Vec::from_iter(self.names.keys().filter(|board| **board != own).map(|board| below(board)));
+        gone.retain(|key| !puts.contains_key(*key) && !former.iter().any(|range| range.contains(key)));
+        let deletes = gone.into_iter().cloned().map(KeyRange::single).chain(former).map(delete);
+        let ops = Vec::from_iter(
+            deletes.chain(puts.into_iter().map(|(key, value)| put(key, value, LeaseId::NONE))),
+        );
+        let nested =
+            ops.chunks(OPS_MAX).map(|ops| TxnRequest { success: ops.into(), ..TxnRequest::default() });
+        let success = nested.map(Box::new).map(TxnOp::Txn).collect();
+        TxnRequest { compare: self.conditions(rows, after), success, failure: Vec::new() }
     }
 
     /// Everything is as it was read.
     fn conditions(&self, rows: &[RevRecord], after: &After<'_>) -> Vec<Compare> {
         let newest = rows.iter().map(|row| row.rev.main).max().unwrap_or_default();
         let compare = |range, result, revision| Compare { range, result, value: CompareValue::Mod(revision) };
+        let unchanged = |key, revision| compare(KeyRange::single(key), CompareResult::Equal, revision);
         let mut conditions = Vec::new();
         for board in self.names.keys() {
-            let list = rows.iter().find(|row| row.key == list_key(board)).map(|row| row.rev.main);
-            let list_range = KeyRange::single(list_key(board));
-            conditions.push(compare(list_range, CompareResult::Equal, list.unwrap_or_default()));
-            let range = KeyRange::prefix(below(board).as_bytes());
-            conditions.push(compare(range, CompareResult::Less, Revision(newest.0 + 1)));
+            let list = rows.iter().find(|row| row.key == BoardList::key(board)).map(|row| row.rev.main);
+            conditions.push(unchanged(BoardList::key(board), list.unwrap_or_default()));
+            conditions.push(compare(below(board), CompareResult::Less, Revision(newest.0 + 1)));
         }
-        let moved = after.iter().filter(|(key, row)| **key != row.key).map(|(_, row)| row);
-        let counts = |row: &&&RevRecord| {
-            matches!(DeviceName::of_key(&row.key), Some((_, Part::Set | Part::Label | Part::Wire(_))))
-        };
-        let mut moved: Vec<&&RevRecord> = moved.filter(counts).collect();
-        // Wires to outputs of other boards are in none of the ranges above.
-        let is_elsewhere = |row: &RevRecord| {
-            DeviceName::of_key(&row.key).is_some_and(|(device, _)| !self.names.contains_key(&*device.board))
-        };
-        moved.sort_by_key(|row| !is_elsewhere(row));
-        let each = moved
-            .iter()
-            .map(|row| compare(KeyRange::single(row.key.clone()), CompareResult::Equal, row.rev.main));
-        conditions.extend(each);
+        let moved = after.iter().filter(|(key, row)| **key != row.key);
+        let mut moved =
+            Vec::from_iter(moved.filter_map(|(_, row)| Some((row, DeviceName::of_key(&row.key)?))));
+        moved.retain(|(_, (_, part))| matches!(part, Part::Set | Part::Label | Part::Wire(_)));
+        // Wires to outputs of other boards are in none of the ranges above, so they come first.
+        moved.sort_by_key(|(_, (device, _))| self.names.contains_key(&*device.board));
+        conditions.extend(moved.iter().map(|(row, _)| unchanged(row.key.clone(), row.rev.main)));
         conditions.truncate(COMPARES_MAX);
         conditions
     }
@@ -367,14 +327,9 @@ impl<'a> Moves<'a> {
 
 /// Places that two devices have tell nothing.
 fn by_place(devices: impl IntoIterator<Item = (String, Place)>) -> BTreeMap<Place, String> {
-    let mut names: BTreeMap<Place, Vec<String>> = BTreeMap::new();
-    for (name, place) in devices {
-        names.entry(place).or_default().push(name);
-    }
-    names
-        .into_iter()
-        .filter_map(|(place, names)| Some((place, <[String; 1]>::try_from(names).ok()?.into_iter().next()?)))
-        .collect()
+    let devices = Vec::from_iter(devices);
+    let is_unique = |place: &Place| devices.iter().filter(|(_, other)| other == place).count() == 1;
+    devices.iter().filter(|(_, place)| is_unique(place)).cloned().map(|(name, place)| (place, name)).collect()
 }
 
 /// The devices of a board that have a command, a label or a wire, as an output or as an input.
@@ -392,18 +347,8 @@ fn known_names(board: &str, rows: &[RevRecord]) -> BTreeSet<String> {
     names
 }
 
-/// `None`: the key is no board's list.
-fn board_of(key: &[u8]) -> Option<&str> {
-    let board = std::str::from_utf8(key).ok()?.strip_prefix(DEVICES)?;
-    (!board.is_empty() && !board.contains('/')).then_some(board)
-}
-
-fn list_key(board: &str) -> Bytes {
-    format!("{DEVICES}{board}").into_bytes().into()
-}
-
-fn below(board: &str) -> String {
-    format!("{DEVICES}{board}/")
+fn below(board: &str) -> KeyRange {
+    KeyRange::prefix(format!("{DEVICES}{board}/").as_bytes())
 }
 
 #[cfg(test)]

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use async_io::Timer;
 
-use super::facts;
 use crate::{
-    device::{BoardList, DEVICES, DeviceName, Part, txn::delete},
+    device::{BoardList, DeviceName, Part, txn::delete},
     member::Cluster,
-    types::{Bytes, Error, KeyRange, TxnRequest},
+    types::{Error, KeyRange, TxnRequest},
 };
 
 const RETRY: Duration = Duration::from_secs(5);
@@ -16,29 +15,21 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Deletes what this board has published before. Commands and wires stay, because the settings may come back.
 pub async fn retire(cluster: Cluster) {
     cluster.replayed().await;
-    loop {
-        match step(&cluster).await {
-            Ok(()) => return,
-            Err(error) => {
-                log::debug!("what this board has published of its devices is deleted later: {error}")
-            }
-        }
+    while let Err(error) = step(&cluster).await {
+        log::debug!("cannot delete the device keys of this board yet: {error}");
         Timer::after(RETRY).await;
         cluster.leader_change(false).await;
     }
 }
 
 async fn step(cluster: &Cluster) -> Result<(), Error> {
-    let board = cluster.name();
-    let key: Bytes = format!("{DEVICES}{board}").into_bytes().into();
+    let (board, key) = (cluster.name(), BoardList::key(&cluster.name()));
     let (rows, _) = cluster.read_here(KeyRange::single(key.clone())).await?;
     let Some(row) = rows.first() else { return Ok(()) };
-    let BoardList { devices, .. } = facts::list(&row.value).unwrap_or_default();
-    let names = devices.unwrap_or_default().into_keys();
-    let reports = names
-        .flat_map(|name| [Part::State, Part::Info].map(|part| DeviceName::new(&board, &name).key(&part)));
+    let names = BoardList::parse(&row.value).and_then(|list| list.devices).unwrap_or_default().into_keys();
+    let keys = |name: String| [Part::State, Part::Info].map(|part| DeviceName::new(&board, &name).key(&part));
     // More of them end with their lease, after a minute.
-    let gone = [key].into_iter().chain(reports.take(OPS_MAX)).map(KeyRange::single);
+    let gone = [key].into_iter().chain(names.flat_map(keys).take(OPS_MAX)).map(KeyRange::single);
     let success = gone.map(delete).collect();
     cluster.txn(TxnRequest { success, ..TxnRequest::default() }).await.map(drop)
 }

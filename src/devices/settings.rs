@@ -110,26 +110,23 @@ impl Device {
 
     /// A free line as an input with this bias, or else as an output.
     pub(super) fn free_line(line: &str, input: Option<Bias>) -> Device {
-        match input {
-            Some(bias) => Device { bias, ..Device::plain(line, Kind::Input(Duration::ZERO)) },
-            None => Device::plain(line, Kind::Output(Drive::default())),
-        }
+        let kind = if input.is_some() { Kind::Input(Duration::ZERO) } else { Kind::Output(Drive::default()) };
+        Device { bias: input.unwrap_or_default(), ..Device::plain(line, kind) }
     }
 
     pub(super) fn spec(&self) -> Spec {
-        let output = |is_program| Role::Output { rules: self.rules.clone(), is_program };
-        let (role, levels) = match &self.kind {
+        let rules = self.rules.clone();
+        let (role, levels) = match self.kind.clone() {
             Kind::Input(_) => (Role::Input(self.bias), Levels::OnOff),
-            Kind::Output(_) => (output(false), Levels::OnOff),
-            Kind::Led(_) => (output(false), Levels::Unknown),
-            Kind::Pwm(_) => (output(false), Levels::Dimmable),
-            Kind::Command(_) => (output(true), Levels::Unknown),
+            Kind::Output(_) => (Role::Output(rules), Levels::OnOff),
+            Kind::Led(_) => (Role::Output(rules), Levels::Unknown),
+            Kind::Pwm(_) => (Role::Output(rules), Levels::Dimmable),
+            Kind::Command(_) => (Role::Program(rules), Levels::Unknown),
             Kind::Sensor(Sensor { source, unit, interval, change, .. }) => {
                 let (is_program, time_limit) = match source {
                     Source::File(_) => (false, FILE_TIME_LIMIT),
                     Source::Program(program) => (true, program.time_limit),
                 };
-                let (unit, interval, change) = (unit.clone(), *interval, *change);
                 (Role::Sensor(SensorSpec { unit, interval, time_limit, change, is_program }), Levels::Unknown)
             }
         };

@@ -20,6 +20,7 @@ use std::{
     io::{self, Write as _},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
+    sync::Once,
 };
 
 use serde::{Deserialize, Serialize};
@@ -59,9 +60,8 @@ pub(super) struct StateFiles {
 impl StateFiles {
     pub(super) fn new(data_dir: &Path, member: &str) -> StateFiles {
         // The directory belongs to another service if systemd has started a program that has started this server.
-        let runtime =
-            env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from).filter(|path| path.ends_with("solder"));
-        let live = runtime.unwrap_or_else(|| data_dir.to_owned()).join(LIVE);
+        let runtime = env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from);
+        let live = runtime.filter(|path| path.ends_with("solder")).unwrap_or(data_dir.to_owned()).join(LIVE);
         let boot = fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned();
         StateFiles { data_dir: data_dir.to_owned(), live, boot, member: member.to_owned() }
     }
@@ -108,8 +108,7 @@ impl StateFiles {
         let Some(outputs) = durable else { return Ok(()) };
         let path = self.data_dir.join(DURABLE);
         let written = if outputs.is_empty() {
-            fs::remove_file(&path)
-                .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+            if path.exists() { fs::remove_file(&path) } else { Ok(()) }
         } else {
             let text = toml::to_string(&Durable { format: FORMAT, outputs }).map_err(io::Error::other);
             text.and_then(|text| write_whole(&self.data_dir, DURABLE, &text))
@@ -133,7 +132,11 @@ impl StateFiles {
         if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes()))
             && is_needed
         {
-            log::debug!("cannot write {}: {error}", self.live.display());
+            static LOGGED: Once = Once::new();
+            let path = self.live.display();
+            LOGGED.call_once(|| {
+                log::warn!("cannot write {path}: {error}. After a crash, timed outputs may stay on")
+            });
             // An outdated file would hide a running deadline.
             drop(fs::remove_file(&self.live));
         }

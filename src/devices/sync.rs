@@ -8,21 +8,18 @@ use super::moving::Mover;
 use crate::{
     device::{
         DEVICES, Part,
-        controller::{Backoff, is_relevant, wired_inputs},
+        controller::{is_relevant, wired_inputs},
     },
     logging::Reminder,
     member::{Cluster, WatchStream},
     store::RevRecord,
-    types::{Error, KeyRange, Revision},
+    types::{Backoff, Error, KeyRange, Revision},
 };
 
 /// Failures are normal during an election, or while a board copies the store. They are logged once they last this long.
 const QUIET_FAILURES: Duration = Duration::from_secs(30);
 
-pub(super) struct Snapshot {
-    pub(super) rows: Vec<RevRecord>,
-    pub(super) watch: WatchStream,
-}
+pub(super) type Snapshot = (Vec<RevRecord>, WatchStream);
 
 /// Retries until it succeeds.
 pub(super) async fn snapshot(cluster: Cluster, mover: Mover) -> Snapshot {
@@ -30,14 +27,12 @@ pub(super) async fn snapshot(cluster: Cluster, mover: Mover) -> Snapshot {
     let (mut reminder, started) = (Reminder::after(QUIET_FAILURES), std::time::Instant::now());
     loop {
         cluster.leader_change(false).await;
-        match read(&cluster, &mover).await {
+        let error = match read(&cluster, &mover).await {
             Ok(snapshot) => return snapshot,
-            Err(error) if reminder.is_due(error.to_string(), started.elapsed()) => {
-                log::error!(
-                    "cannot read the keys of devices, so remote commands and wires do not work: {error}. Retrying"
-                );
-            }
-            Err(_) => {}
+            Err(error) => error,
+        };
+        if reminder.is_due(error.to_string(), started.elapsed()) {
+            log::error!("remote commands and wires do not work: cannot read their keys: {error}. Retrying");
         }
         Timer::after(backoff.next_pause()).await;
     }
@@ -50,9 +45,8 @@ async fn read(cluster: &Cluster, mover: &Mover) -> Result<Snapshot, Error> {
     let (mut rows, revision) =
         cluster.read_matching(all.clone(), Revision(0), |key| is_relevant(&board, key)).await?;
     for input in wired_inputs(&board, &rows) {
-        rows.extend(
-            cluster.read_matching(KeyRange::single(input.key(&Part::Info)), revision, |_| true).await?.0,
-        );
+        let report = KeyRange::single(input.key(&Part::Info));
+        rows.extend(cluster.read_matching(report, revision, |_| true).await?.0);
     }
-    Ok(Snapshot { rows, watch: cluster.watch_after(all, revision)? })
+    Ok((rows, cluster.watch_after(all, revision)?))
 }

@@ -17,15 +17,14 @@ use std::{
 
 use async_io::Timer;
 use futures_lite::future::or;
-use smol::channel::Receiver;
 
-use super::{facts, handle::Handle, past::Past};
+use super::{handle::Handle, past::Past};
 use crate::{
-    device::{Changed, DEVICES, House},
-    member::{Cluster, WatchNews, WatchStream, changes_in},
-    signal::Signal,
+    device::{Changed, DEVICES, House, Report},
+    member::{Cluster, changes_in},
+    signal::{Signal, within},
     store::RevRecord,
-    types::{Error, KeyRange, LeaseId, NodeId},
+    types::{Error, KeyRange, LeaseId},
 };
 
 /// The pause after the keys could not be read.
@@ -52,18 +51,12 @@ pub(super) struct Shared {
 }
 
 /// What a follower has not taken yet.
+#[derive(Default)]
 struct Pending {
     changed: RefCell<Changed>,
     /// It has got the first list, which may be empty.
     has_begun: Cell<bool>,
     signal: Signal,
-}
-
-enum Event {
-    Keys(Result<WatchNews, Error>),
-    Own,
-    /// There is a leader or none, there are other members, or a follower has come or gone.
-    Others,
 }
 
 impl View {
@@ -96,12 +89,7 @@ impl View {
     /// cluster. Then the devices of its own board still are as they are, and the others as they were.
     pub async fn read(&self) -> Result<House, Error> {
         let cluster = &self.0.cluster;
-        let late = async {
-            Timer::after(BARRIER).await;
-            false
-        };
-        let is_newest =
-            cluster.has_leader() && or(async { cluster.read_barrier().await.is_ok() }, late).await;
+        let is_newest = cluster.has_leader() && within(BARRIER, cluster.read_barrier()).await == Some(Ok(()));
         self.read_here(is_newest).await
     }
 
@@ -116,23 +104,27 @@ impl View {
         let Shared { cluster, own, .. } = &*self.0;
         let new = || House::new(own.as_ref().map(|_| cluster.name()).as_deref());
         let mut house = known.map_or_else(new, House::begin_anew);
-        rows.iter().for_each(|row| facts::hear(&mut house, row));
+        rows.iter().for_each(|row| house.apply(row));
         drop(rows);
-        if let Some(own) = own {
-            house.own_reports(own.reports().await);
-        }
-        house.set_members(members(&cluster.named_members()));
-        house.cut_off(!is_led);
+        self.refresh(&mut house, self.own_reports().await, is_led);
         house
+    }
+
+    async fn own_reports(&self) -> BTreeMap<String, Report> {
+        if let Some(own) = self.own() { own.reports().await } else { BTreeMap::new() }
+    }
+
+    /// Applies everything that does not come from keys.
+    fn refresh(&self, house: &mut House, reports: BTreeMap<String, Report>, is_led: bool) {
+        let members = self.0.cluster.named_members().into_iter();
+        house.own_reports(reports);
+        house.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
+        house.cut_off(!is_led);
     }
 
     /// Tells of every change from now on. The first is that of all devices.
     pub fn follow(&self) -> Follower {
-        let pending = Rc::new(Pending {
-            changed: RefCell::default(),
-            has_begun: Cell::default(),
-            signal: Signal::new(),
-        });
+        let pending = Rc::new(Pending::default());
         if let Some(house) = &*self.0.house.borrow() {
             *pending.changed.borrow_mut() = everything(house);
             pending.signal.raise();
@@ -165,42 +157,39 @@ impl View {
     async fn serve(&self) -> Result<(), Error> {
         let Shared { cluster, own, house, wake, .. } = &*self.0;
         cluster.replayed().await;
-        let changes = match own {
-            Some(own) => Some(own.changes().await),
-            None => None,
-        };
+        let changes = if let Some(own) = own { Some(own.changes().await) } else { None };
         let (rows, mut stream) = cluster.follow(KeyRange::prefix(DEVICES.as_bytes())).await?;
         let mut is_led = cluster.has_leader();
         let known = house.borrow_mut().take();
         let mut read = self.house_of(rows, known, is_led).await;
-        let mut known_members = cluster.named_members();
+        let mut members = cluster.named_members();
         read.take_changed();
         let all = everything(&read);
         *house.borrow_mut() = Some(read);
         self.tell(&all);
         loop {
-            let event = next(cluster, (is_led, &known_members), &mut stream, changes.as_ref(), wake).await;
-            let reports = match (&event, own) {
-                (Event::Own, Some(own)) => own.reports().await,
-                _ => BTreeMap::new(),
+            let own_changed = async {
+                match &changes {
+                    Some(changes) if changes.recv().await.is_ok() => {}
+                    _ => std::future::pending().await,
+                }
             };
+            let cluster_changed = or(cluster.leader_change(is_led), cluster.members_change(&members));
+            let other = async {
+                or(own_changed, or(cluster_changed, wake.raised())).await;
+                None
+            };
+            let message = or(async { Some(stream.next().await) }, other).await.transpose()?;
+            let reports = if message.is_none() { self.own_reports().await } else { BTreeMap::new() };
             let mut borrowed = house.borrow_mut();
+            borrowed.take_if(|_| !self.has_followers());
             let Some(known) = &mut *borrowed else { return Ok(()) };
-            match event {
-                Event::Keys(news) => {
-                    let Some(events) = changes_in(news?) else { return Ok(()) };
-                    events.iter().for_each(|event| facts::hear(known, &event.record));
-                }
-                Event::Own => known.own_reports(reports),
-                Event::Others if !self.has_followers() => {
-                    *borrowed = None;
-                    return Ok(());
-                }
-                Event::Others => {
-                    (is_led, known_members) = (cluster.has_leader(), cluster.named_members());
-                    known.cut_off(!is_led);
-                    known.set_members(members(&known_members));
-                }
+            if let Some(message) = message {
+                let Some(events) = changes_in(message.what) else { return Ok(()) };
+                events.iter().for_each(|event| known.apply(&event.record));
+            } else {
+                (is_led, members) = (cluster.has_leader(), cluster.named_members());
+                self.refresh(known, reports, is_led);
             }
             let changed = known.take_changed();
             drop(borrowed);
@@ -223,35 +212,6 @@ fn everything(house: &House) -> Changed {
         devices: house.devices().map(|(name, _)| name).collect(),
         boards: house.boards().map(|(name, _)| name.to_owned()).collect(),
     }
-}
-
-/// As the lists of boards have the ids.
-fn members(members: &BTreeMap<NodeId, String>) -> BTreeMap<String, String> {
-    members.iter().map(|(id, name)| (id.to_string(), name.clone())).collect()
-}
-
-async fn next(
-    cluster: &Cluster,
-    (is_led, members): (bool, &BTreeMap<NodeId, String>),
-    stream: &mut WatchStream,
-    own: Option<&Receiver<()>>,
-    wake: &Signal,
-) -> Event {
-    let keys = async { Event::Keys(stream.next().await.map(|message| message.what)) };
-    let own = async {
-        match own {
-            Some(changes) if changes.recv().await.is_ok() => Event::Own,
-            _ => std::future::pending().await,
-        }
-    };
-    let leader = async {
-        cluster.leader_change(is_led).await;
-    };
-    let others = async {
-        or(leader, or(cluster.members_change(members), wake.raised())).await;
-        Event::Others
-    };
-    or(keys, or(own, others)).await
 }
 
 /// Dropping it ends the interest.

@@ -46,7 +46,7 @@ const SHARED: u32 = 0;
 const RECORDS_MAX: usize = 32;
 
 /// What is published now.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SharedNames {
     wanted: RefCell<Wanted>,
     changed: Signal,
@@ -58,12 +58,6 @@ pub struct SharedNames {
 struct Wanted {
     names: BTreeSet<String>,
     networks: Vec<Network>,
-}
-
-impl Default for SharedNames {
-    fn default() -> SharedNames {
-        SharedNames { wanted: RefCell::default(), changed: Signal::new(), logged: RefCell::default() }
-    }
 }
 
 impl SharedNames {

@@ -385,7 +385,7 @@ fn attributes(state: &State) -> String {
 mod tests {
     use super::*;
     use crate::{
-        device::{Fact, Label, ListedLine, Report},
+        device::{ListedLine, Part, Report},
         types::Revision,
     };
 
@@ -453,18 +453,12 @@ mod tests {
             let direction = if kind == "sensor" { "input" } else { kind }.to_owned();
             let (kind, dims) = (kind.replace("input", "").replace("output", ""), state.contains('%'));
             let (line, unit) = (format!("line{at}"), if kind.is_empty() { "" } else { "°C" }.to_owned());
-            let listed = Listed {
-                line: line.clone(),
-                direction: direction.clone(),
-                kind: kind.clone(),
-                dims,
-                unit,
-                momentary: false,
-            };
+            let listed = Listed { line, direction, kind, dims, unit, momentary: false };
             let error = if state == UNKNOWN { "it is broken".to_owned() } else { String::new() };
-            let (state, unit) = (state.to_owned(), listed.unit.clone());
-            let report = Report { state, direction, kind, dims, line, error, unit, ..Report::default() };
-            house.hear(&DeviceName::new(board, &name), Revision(5), Fact::Report(Some(Box::new(report))));
+            let report =
+                Report { state: state.to_owned(), device: listed.clone(), error, ..Report::default() };
+            let report = serde_json::to_vec(&report).expect("a report");
+            house.hear(&DeviceName::new(board, &name), Revision(5), Part::Info, Some(&report));
             list.insert(name, listed);
         }
         house.hear_list(board, Some(BoardList { devices: Some(list), ..BoardList::default() }));
@@ -472,7 +466,7 @@ mod tests {
 
     fn lose(house: &mut House, board: &str, devices: &[&str]) {
         for name in devices {
-            house.hear(&DeviceName::new(board, name), Revision(6), Fact::Report(None));
+            house.hear(&DeviceName::new(board, name), Revision(6), Part::Info, None);
         }
     }
 
@@ -542,12 +536,8 @@ mod tests {
     #[test]
     fn a_board_that_is_cut_off_announces_its_own_devices() {
         let own = |names: &[&str]| {
-            let report = Report {
-                state: "off".into(),
-                direction: "output".into(),
-                line: "line".into(),
-                ..Report::default()
-            };
+            let report =
+                Report::parse(br#"{"state":"off","direction":"output","line":"line"}"#).expect("a report");
             let mut house = House::new(Some("kitchen"));
             house.own_reports(names.iter().map(|name| ((*name).to_owned(), report.clone())).collect());
             house.cut_off(true);
@@ -586,11 +576,11 @@ mod tests {
         broker.take(&publication.correct(&house, true));
         let ids: Vec<String> = broker.entities.keys().cloned().collect();
         house.take_changed();
-        let label = Label { name: "Ceiling light".into(), ..Label::default() };
+        let label: &[u8] = b"Ceiling light";
         for (label, names) in
             [(Some(label), ["Ceiling light", "Ceiling light level"]), (None, ["lamp", "lamp level"])]
         {
-            house.hear(&DeviceName::new("kitchen", "lamp"), Revision(9), Fact::Label(label));
+            house.hear(&DeviceName::new("kitchen", "lamp"), Revision(9), Part::Label, label);
             broker.take(&follow(&mut publication, &mut house));
             assert_eq!(broker.names(), names);
             assert!(broker.entities.keys().eq(&ids), "they are the same entities");

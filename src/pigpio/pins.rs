@@ -12,8 +12,8 @@ use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
 
 use crate::{
-    device::{DEVICES, DeviceName, Level, Part, txn::put},
-    devices::{Bias, Handle, Levels, PinCall, PinError, level, list, report},
+    device::{BoardList, DEVICES, DeviceName, Level, Part, Report, txn::put},
+    devices::{Bias, Handle, Levels, PinCall, PinError, level},
     member::{Cluster, changes_in},
     store::RevRecord,
     types::{Error, KeyRange, LeaseId, Revision, TxnRequest},
@@ -166,9 +166,9 @@ impl Elsewhere {
 
     /// The device that has the line, by the list of its board, or the name of the free line. `None`: the board has published nothing.
     async fn listed(&self, line: u32) -> Option<String> {
-        let key = KeyRange::single(format!("{DEVICES}{}", self.board).as_bytes());
+        let key = KeyRange::single(BoardList::key(&self.board));
         let (rows, _) = self.cluster.read_here(key).await.ok()?;
-        let (list, free) = (list(&rows.first()?.value)?, format!("GPIO{line}"));
+        let (list, free) = (BoardList::parse(&rows.first()?.value)?, format!("GPIO{line}"));
         let devices = list.devices.unwrap_or_default();
         let owner = devices.into_iter().find(|(_, device)| device.line == free);
         Some(owner.map_or(free, |(name, _)| name))
@@ -271,13 +271,13 @@ impl Elsewhere {
     fn hear(&self, record: &RevRecord) {
         let Some((device, Part::Info)) = DeviceName::of_key(&record.key) else { return };
         // A board that is away keeps its last levels.
-        let Some(info) = report(&record.value) else { return };
+        let Some(info) = Report::parse(&record.value) else { return };
         let number = |line: &str| line.strip_prefix("GPIO").and_then(|line| line.parse().ok());
-        if let (Some(line), Ok(state)) = (number(&info.line), level(&info.state)) {
+        if let (Some(line), Ok(state)) = (number(&info.device.line), level(&info.state)) {
             let is_on = Level::is_on(state);
             let known = Known {
                 name: device.name,
-                is_output: info.direction == "output",
+                is_output: info.device.direction == "output",
                 is_on,
                 set: Revision(i64::try_from(info.set).unwrap_or_default()),
                 is_written: false,
@@ -287,7 +287,7 @@ impl Elsewhere {
             if all.get(&line).is_none_or(|newest| !newest.is_written || newest.set <= known.set) {
                 all.insert(line, known);
             }
-        } else if let Some(line) = number(&device.name).filter(|_| info.line.is_empty()) {
+        } else if let Some(line) = number(&device.name).filter(|_| info.device.line.is_empty()) {
             self.refused.borrow_mut().insert(line);
         }
         self.next_change.replace(bounded(1));

@@ -19,8 +19,9 @@ use futures_lite::{AsyncWriteExt as _, io};
 
 use super::{
     Program,
-    run::{run, text_of, within},
+    run::{run, text_of},
 };
+use crate::signal::within;
 
 /// How much longer than the program the unit may take.
 pub const UNIT: Duration = Duration::from_secs(5);

@@ -1,13 +1,9 @@
 //! Runs a program as a child of this process.
 
-use std::{os::unix::process::CommandExt as _, process::Stdio, time::Duration};
+use std::{os::unix::process::CommandExt as _, process::Stdio};
 
-use async_io::Timer;
-use futures_lite::{
-    AsyncRead, AsyncReadExt as _,
-    future::{or, zip},
-    io,
-};
+use crate::signal::within;
+use futures_lite::{AsyncRead, AsyncReadExt as _, future::zip, io};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::Program;
@@ -86,17 +82,10 @@ pub(super) async fn text_of(mut source: impl AsyncRead + Unpin) -> io::Result<St
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// `None`: it takes longer.
-pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
-    let timer = async {
-        Timer::after(limit).await;
-        None
-    };
-    or(async { Some(work.await) }, timer).await
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn ran_within(time_limit: Duration, words: &[&str], level: Option<&str>) -> Result<String, String> {

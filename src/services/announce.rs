@@ -30,7 +30,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(20);
 const LOOKUPS_MAX: usize = 8;
 
 /// The names of this board's healthy services, and its networks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct OwnNames {
     wanted: RefCell<Wanted>,
     changed: Signal,
@@ -40,12 +40,6 @@ pub struct OwnNames {
 struct Wanted {
     names: BTreeSet<String>,
     networks: Vec<Network>,
-}
-
-impl Default for OwnNames {
-    fn default() -> OwnNames {
-        OwnNames { wanted: RefCell::default(), changed: Signal::new() }
-    }
 }
 
 impl OwnNames {

@@ -12,7 +12,7 @@ use super::{Failure, Session, find, tell, unknown};
 use crate::{
     client::ClientError,
     device::{Action, DEVICES, DeviceName, House, Overview, Part, Report},
-    devices::{hear, level, report},
+    devices::level,
     input,
     rpc::{KeyValue, PutRequest},
     store::RevRecord,
@@ -139,7 +139,7 @@ impl Devices<'_> {
     async fn read_keys(&self) -> Result<Overview, Failure> {
         let mut house = House::new(None);
         let answer = self.session.range(KeyRange::prefix(DEVICES.as_bytes()), "devices").await?;
-        answer.kvs.iter().for_each(|kv| hear(&mut house, &record(kv)));
+        answer.kvs.iter().for_each(|kv| house.apply(&record(kv)));
         Ok(house.overview())
     }
 
@@ -167,7 +167,7 @@ impl Devices<'_> {
         let begun = Instant::now();
         while begun.elapsed() < ANSWER {
             let answer = self.session.range(KeyRange::single(device.key(&Part::Info)), "devices").await?;
-            let report = answer.kvs.first().and_then(|kv| report(&kv.value));
+            let report = answer.kvs.first().and_then(|kv| Report::parse(&kv.value));
             if let Some(report) = report.filter(|report| report.set >= revision) {
                 return if report.error.is_empty() {
                     Ok(report)

@@ -29,7 +29,12 @@ use self::{
     remote::Remote,
     writer::{Counts, Writer},
 };
-use super::{Failure, Output, Session, backoff::Backoff, bytes, child, go, lock, store, trouble::Trouble};
+use super::{
+    Failure, Output, Session,
+    backoff::{Backoff, RECONNECT},
+    bytes, child, go, lock, store,
+    trouble::Trouble,
+};
 use crate::{
     auth::MIRRORS,
     client::{Client, ClientError, Options},
@@ -173,7 +178,7 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         remote,
         prefix,
         existing: Cell::new(existing),
-        backoff: Cell::new(Backoff::CONNECTION),
+        backoff: Cell::new(RECONNECT),
         has_begun: Cell::new(false),
         has_worked: Cell::new(false),
         counts: Cell::default(),
@@ -213,7 +218,7 @@ impl Mirror<'_> {
                 Err(Halt::Overtaken) => {}
             }
             let mut backoff = self.backoff.get();
-            Timer::after(backoff.pause()).await;
+            Timer::after(backoff.next_pause()).await;
             self.backoff.set(backoff);
         }
     }
@@ -241,7 +246,7 @@ impl Mirror<'_> {
             return self.move_in(&route, &mut writer).await;
         }
         let works = |revision: i64| {
-            self.backoff.set(Backoff::CONNECTION);
+            self.backoff.set(RECONNECT);
             if self.trouble.end() | !self.has_worked.replace(true) {
                 tell!(
                     "mirroring {} from {} to {}: at revision {revision}",

@@ -22,7 +22,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::keys::{Job, Name, QUEUES, Queue, TAKER_LOST};
 use crate::{
-    cli::{Failure, Output, Session, backoff::Backoff, child, go, store, values},
+    cli::{Failure, Output, Session, backoff::RECONNECT, child, go, store, values},
     client::{ClientError, Turn},
     input,
     signal::{Signal, moment},
@@ -104,7 +104,7 @@ pub(super) async fn run(queue: &Queue<'_>, arguments: &Arguments, session: &Sess
                 if backoff.is_none() {
                     tell!("{error}: trying again until it works");
                 }
-                Timer::after(backoff.get_or_insert(Backoff::CONNECTION).pause()).await;
+                Timer::after(backoff.get_or_insert(RECONNECT).next_pause()).await;
             }
         }
     }
@@ -112,10 +112,10 @@ pub(super) async fn run(queue: &Queue<'_>, arguments: &Arguments, session: &Sess
 
 /// Repeats a step until the cluster answers. The end of the lease limits that.
 async fn insist<T>(mut step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
-    let mut backoff = Backoff::CONNECTION;
+    let mut backoff = RECONNECT;
     loop {
         match step().await {
-            Err(error) if store::may_pass(&error) => Timer::after(backoff.pause()).await,
+            Err(error) if store::may_pass(&error) => Timer::after(backoff.next_pause()).await,
             done => return done,
         };
     }

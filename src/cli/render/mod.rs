@@ -29,7 +29,7 @@ use futures_lite::{StreamExt as _, future::or};
 use self::{file::Target, reader::Reads, template::Rendered};
 use super::{
     Failure, Output, Session,
-    backoff::{Backoff, chance},
+    backoff::{Backoff, RECONNECT, RERUN, chance},
     child,
     store::{self, Changes},
     trouble::Trouble,
@@ -139,16 +139,16 @@ impl Keeper<'_> {
         client: &Client,
     ) -> Result<(), Failure> {
         let mut signals = child::stop_signals()?;
-        let mut backoff = Backoff::CONNECTION;
+        let mut backoff = RECONNECT;
         loop {
             let saved = saved_at(template);
             let Rendered { text, reads } = template::render(template, client).await;
             self.attempt(text, reads.revision).await;
             let pause = match &reads.error {
-                Some(error) if store::may_pass(error) => backoff.pause(),
+                Some(error) if store::may_pass(error) => backoff.next_pause(),
                 Some(_) => RENDER_EVERY / 6,
                 None => {
-                    backoff = Backoff::CONNECTION;
+                    backoff = RECONNECT;
                     RENDER_EVERY
                 }
             };
@@ -179,7 +179,7 @@ impl Keeper<'_> {
         if self.failed.as_ref().is_some_and(|failed| Instant::now() < failed.retry_at) {
             return;
         }
-        let mut backoff = self.failed.take().map_or(Backoff::COMMAND, |failed| failed.backoff);
+        let mut backoff = self.failed.take().map_or(RERUN, |failed| failed.backoff);
         match self.target.install(text.as_deref()).await {
             Ok(_) if text.is_none() => {}
             Ok(is_written) => {
@@ -189,7 +189,7 @@ impl Keeper<'_> {
             }
             Err(why) => {
                 self.trouble.set(format!("{why}. It is tried again"));
-                self.failed = Some(Failed { text, retry_at: Instant::now() + backoff.pause(), backoff });
+                self.failed = Some(Failed { text, retry_at: Instant::now() + backoff.next_pause(), backoff });
             }
         }
     }

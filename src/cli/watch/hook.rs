@@ -12,7 +12,7 @@ use std::{
 use crate::{
     cli::{
         Failure, Status,
-        backoff::{Backoff, chance},
+        backoff::{Backoff, RERUN, chance},
         bytes, go,
     },
     rpc::{Event, WatchResponse},
@@ -79,7 +79,7 @@ impl Hook {
             let key = event.kv.as_ref().map(|kv| kv.key.clone()).unwrap_or_default();
             self.retries.remove(&key);
             let at = self.pending.take().map_or_else(|| Instant::now() + chance(self.splay), |run| run.at);
-            let run = Run { at, key, variables: variables(revision, event), backoff: Backoff::COMMAND };
+            let run = Run { at, key, variables: variables(revision, event), backoff: RERUN };
             match self.splay {
                 None => self.execute(run).await?,
                 Some(_) => {
@@ -135,7 +135,7 @@ impl Hook {
 
     /// Returns the end of the message about the failure.
     fn retry(&mut self, mut run: Run) -> String {
-        let (key, pause) = (go::quote(&run.key), run.backoff.pause());
+        let (key, pause) = (go::quote(&run.key), run.backoff.next_pause());
         if self.retries.values().map(Run::bytes).sum::<usize>() > RETRIES_BYTES_MAX {
             return format!(": {key} is not tried again, because too many other keys wait for that");
         }

@@ -15,7 +15,7 @@ use async_io::Timer;
 
 use super::{Follower, canceled};
 use crate::{
-    cli::{Failure, Session, backoff::Backoff, store},
+    cli::{Failure, Session, backoff::RECONNECT, store},
     client::ClientError,
     rpc::{
         Event, EventType, KeyValue, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
@@ -93,7 +93,7 @@ async fn tell_present(
                 if backoff.is_none() {
                     say_lost(&error);
                 }
-                Timer::after(backoff.get_or_insert(Backoff::CONNECTION).pause()).await;
+                Timer::after(backoff.get_or_insert(RECONNECT).next_pause()).await;
                 continue;
             }
             Err(error) => return Err(error.into()),

@@ -14,26 +14,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Action, BoardList, DeviceName, Health, Kind, Label, Listed, Report, State, Wanted, report::UNKNOWN,
+    Action, BoardList, DeviceName, Health, Kind, Label, Listed, Part, Report, State, UNKNOWN, Wanted,
 };
-use crate::types::Revision;
-
-/// What the user of a line begins with if that is a device.
-const USER: &str = "solder ";
-
-/// The kernel cuts longer names of users.
-const USER_BYTES_MAX: usize = 24;
-
-/// What one key of a device says now. `None`: there is no such key.
-#[derive(Clone, Debug)]
-pub enum Fact {
-    Report(Option<Box<Report>>),
-    Set(Option<String>),
-    Asked(Option<String>),
-    Reason,
-    Label(Option<Label>),
-    Wire(DeviceName, Option<String>),
-}
+use crate::{store::RevRecord, types::Revision};
 
 #[derive(Clone, Debug, Default)]
 pub struct House {
@@ -97,7 +80,7 @@ impl Board {
     /// The line of a device, of which a released build tells only that it is the user.
     fn line_of(&self, name: &str) -> Option<Listed> {
         let list = self.list.as_ref().filter(|list| list.devices.is_none())?;
-        let line = list.lines.iter().find(|line| line.user.strip_prefix(USER) == Some(name))?;
+        let line = list.lines.iter().find(|line| line.device() == Some(name))?;
         Some(Listed { line: line.name.clone(), direction: line.direction.clone(), ..Listed::default() })
     }
 
@@ -106,9 +89,9 @@ impl Board {
         let list = self.list.iter();
         let listed = list.clone().flat_map(|list| &list.devices).flat_map(BTreeMap::keys).map(String::as_str);
         let of_lines = list.filter(|list| list.devices.is_none()).flat_map(|list| &list.lines);
-        let of_lines = of_lines.filter_map(|line| line.user.strip_prefix(USER));
+        let of_lines = of_lines.filter_map(|line| line.device());
         let known = self.devices.keys().map(String::as_str);
-        let of_lines = of_lines.filter(|name| name.len() < USER_BYTES_MAX);
+        let of_lines = of_lines.filter(|name| name.len() < super::ListedLine::DEVICE_BYTES_MAX);
         let names: BTreeSet<&str> = known.chain(listed).chain(of_lines).collect();
         names.into_iter().map(|name| DeviceName::new(board, name)).collect()
     }
@@ -116,7 +99,7 @@ impl Board {
     /// A board without devices sends none.
     fn has_reports(&self) -> bool {
         let mut reports = self.devices.values().filter_map(|device| device.report.as_ref());
-        reports.any(|report| !report.line.is_empty())
+        reports.any(|report| !report.device.line.is_empty())
     }
 }
 
@@ -127,15 +110,15 @@ impl House {
     }
 
     /// Forgets what the keys say, because all of them are heard again, but not what was seen last of devices.
-    pub fn begin_anew(self) -> House {
-        let device = |device: Device| Device { last: device.last, ..Device::default() };
-        let board = |board: Board| Board {
-            list: None,
-            had_list: board.list.is_some(),
-            devices: board.devices.into_iter().map(|(name, known)| (name, device(known))).collect(),
-        };
-        let boards = self.boards.into_iter().map(|(name, known)| (name, board(known))).collect();
-        House { boards, own: self.own, members: self.members, ..House::default() }
+    pub fn begin_anew(mut self) -> House {
+        for board in self.boards.values_mut() {
+            board.had_list = board.list.take().is_some();
+            board
+                .devices
+                .values_mut()
+                .for_each(|old| *old = Device { last: old.last.take(), ..Device::default() });
+        }
+        House { is_cut_off: false, changed: Changed::default(), ..self }
     }
 
     /// `devices/<board>` is this now.
@@ -150,20 +133,34 @@ impl House {
         self.touch(board);
     }
 
-    pub fn hear(&mut self, device: &DeviceName, revision: Revision, fact: Fact) {
+    /// Applies a changed or deleted key.
+    pub fn apply(&mut self, row: &RevRecord) {
+        let value = (!row.tombstone).then_some(&row.value[..]);
+        if let Some((device, part)) = DeviceName::of_key(&row.key) {
+            self.hear(&device, row.rev.main, part, value);
+        } else if let Some(board) = BoardList::board_of(&row.key) {
+            self.hear_list(board, value.and_then(BoardList::parse));
+        }
+    }
+
+    /// Applies the value of one key of a device. `None`: the key was deleted.
+    pub fn hear(&mut self, device: &DeviceName, revision: Revision, part: Part, value: Option<&[u8]>) {
+        // `info` has the state too, and this server knows its own board better than the keys do.
+        let is_own_report = part == Part::Info && self.is_own(&device.board);
+        if is_own_report || matches!(part, Part::State | Part::Press | Part::Saved) {
+            return;
+        }
         let board = self.boards.entry(device.board.clone()).or_default();
         let had_reports = board.has_reports();
         let known = board.devices.entry(device.name.clone()).or_default();
-        match fact {
-            // This server knows its own board better.
-            Fact::Report(_) if self.own.as_ref() == Some(&device.board) => return,
-            Fact::Report(report) => known.see(report.map(|report| *report)),
-            Fact::Set(value) => known.set = value.map(|value| (revision, value)),
-            Fact::Asked(by) => known.asked = by.map(|by| (revision, by)),
-            Fact::Reason => known.reason = revision,
-            Fact::Label(label) => known.label = label,
-            Fact::Wire(input, Some(does)) => drop(known.wires.insert(input.to_string(), does)),
-            Fact::Wire(input, None) => drop(known.wires.remove(&input.to_string())),
+        match (part, value.map(String::from_utf8_lossy)) {
+            (Part::Info, _) => known.see(value.and_then(Report::parse)),
+            (Part::Set, text) => known.set = text.map(|text| (revision, text.into())),
+            (Part::Asked, text) => known.asked = text.map(|text| (revision, text.into())),
+            (Part::Label, text) => known.label = text.as_deref().and_then(Label::parse),
+            (Part::Wire(input), Some(text)) => drop(known.wires.insert(input.to_string(), text.into())),
+            (Part::Wire(input), None) => drop(known.wires.remove(&input.to_string())),
+            _ => known.reason = revision,
         }
         self.changed.devices.insert(device.clone());
         if had_reports != self.boards[&device.board].has_reports() {
@@ -212,9 +209,7 @@ impl House {
     }
 
     fn touch(&mut self, board: &str) {
-        if let Some(known) = self.boards.get(board) {
-            self.changed.devices.extend(known.names(board));
-        }
+        self.changed.devices.extend(self.boards[board].names(board));
     }
 
     /// All devices that may be there.
@@ -276,8 +271,8 @@ impl House {
         let is_own = self.is_own(&name.board);
         let nothing = Device::default();
         let device = board.devices.get(&name.name).unwrap_or(&nothing);
-        let report = device.report.as_ref().filter(|report| !report.line.is_empty());
-        let last = device.last.as_ref().filter(|report| !report.line.is_empty());
+        let report = device.report.as_ref().filter(|report| !report.device.line.is_empty());
+        let last = device.last.as_ref().filter(|report| !report.device.line.is_empty());
         let listed = board.listed().map(|listed| listed.get(&name.name));
         let of_line = board.line_of(&name.name);
         let is_there = match listed {
@@ -290,18 +285,14 @@ impl House {
         if !is_there {
             return None;
         }
-        let away = match (is_own, report) {
-            (true, _) => None,
-            (false, _) if self.is_cut_off => Some("this server is cut off from the cluster".to_owned()),
-            (false, None) => Some(format!("{} is away", name.board)),
-            (false, Some(_)) => None,
-        };
         let mut state = match (report.or(last), listed.flatten()) {
             (Some(report), _) => of_report(report),
             (None, listed) => State::of_list(&listed.cloned().or(of_line).unwrap_or_default()),
         };
-        if let Some(reason) = away {
-            (state.health, state.reason) = (Health::Away, reason);
+        if !is_own && self.is_cut_off {
+            (state.health, state.reason) = (Health::Away, "this server is cut off from the cluster".into());
+        } else if !is_own && report.is_none() {
+            (state.health, state.reason) = (Health::Away, format!("{} is away", name.board));
         }
         state.label = device.label.clone();
         state.wires = device.wires.clone();
@@ -336,53 +327,29 @@ impl Device {
     }
 }
 
-fn kind(direction: &str, kind: &str, line: &str) -> Kind {
-    match (direction, kind) {
-        ("output", _) => Kind::Output,
-        (_, "sensor") => Kind::Sensor,
-        // Released builds do not tell sensors from other inputs. Only sensors have a file or program in place of a line.
-        _ if line.starts_with('/') => Kind::Sensor,
-        _ => Kind::Input,
-    }
-}
-
 fn of_report(report: &Report) -> State {
-    let is_known = report.state != UNKNOWN;
-    let wanted = (!report.wanted.is_empty()).then(|| Wanted {
-        level: report.wanted.clone(),
-        by: String::new(),
-        why: if report.error.is_empty() { report.why.clone() } else { report.error.clone() },
-        waits: false,
-    });
+    let error_or = |other: &String| if report.error.is_empty() { other } else { &report.error }.clone();
+    let wanted = Wanted { level: report.wanted.clone(), why: error_or(&report.why), ..Wanted::default() };
     State {
-        kind: kind(&report.direction, &report.kind, &report.line),
-        dims: report.dims,
-        momentary: report.momentary,
         throttled: report.throttled,
-        line: report.line.clone(),
         state: report.state.clone(),
-        unit: report.unit.clone(),
-        health: if is_known { Health::Healthy } else { Health::Failed },
-        reason: if report.error.is_empty() { report.note.clone() } else { report.error.clone() },
-        wanted,
+        health: if report.state == UNKNOWN { Health::Failed } else { Health::Healthy },
+        reason: error_or(&report.note),
+        wanted: (!report.wanted.is_empty()).then_some(wanted),
         since: report.since.clone(),
         by: report.by.clone(),
-        ..State::default()
+        ..State::of_list(&report.device)
     }
 }
 
 impl State {
-    /// A device of which nothing is known but its settings.
+    /// A device of which only the configuration is known.
     pub fn of_list(listed: &Listed) -> State {
-        State {
-            kind: kind(&listed.direction, &listed.kind, &listed.line),
-            dims: listed.dims,
-            momentary: listed.momentary,
-            line: listed.line.clone(),
-            state: UNKNOWN.to_owned(),
-            unit: listed.unit.clone(),
-            ..State::default()
-        }
+        let Listed { unit, direction, kind, dims, momentary, line } = listed.clone();
+        // Version 0.1 does not mark sensors. Only sensors have a file or a program in place of a line.
+        let input = if kind == "sensor" || line.starts_with('/') { Kind::Sensor } else { Kind::Input };
+        let kind = if direction == "output" { Kind::Output } else { input };
+        State { kind, dims, momentary, line, unit, state: UNKNOWN.to_owned(), ..State::default() }
     }
 }
 
@@ -394,15 +361,8 @@ mod tests {
         DeviceName::new("kitchen", "lamp")
     }
 
-    fn report(state: &str, set: u64) -> Fact {
-        let (direction, line) = ("output".into(), "GPIO17".into());
-        Fact::Report(Some(Box::new(Report {
-            state: state.into(),
-            direction,
-            line,
-            set,
-            ..Report::default()
-        })))
+    fn report(state: &str, set: u64) -> Vec<u8> {
+        format!(r#"{{"state":"{state}","direction":"output","line":"GPIO17","set":{set}}}"#).into_bytes()
     }
 
     fn list(devices: &[&str]) -> Option<BoardList> {
@@ -424,9 +384,9 @@ mod tests {
         let mut house = House::new(None);
         house.hear_list("kitchen", list(&["lamp", "fan"]));
         assert_eq!(seen(&house, &lamp()), "Away unknown", "this server has not seen it");
-        house.hear(&lamp(), Revision(5), report("on", 0));
+        house.hear(&lamp(), Revision(5), Part::Info, Some(&report("on", 0)));
         assert_eq!(seen(&house, &lamp()), "Healthy on");
-        house.hear(&lamp(), Revision(6), Fact::Report(None));
+        house.hear(&lamp(), Revision(6), Part::Info, None);
         assert_eq!(seen(&house, &lamp()), "Away on", "what was seen last");
         house.take_changed();
         house.hear_list("kitchen", list(&["fan"]));
@@ -441,16 +401,16 @@ mod tests {
         let mut house = House::new(None);
         house.hear_list("kitchen", Some(BoardList::default()));
         for name in [&lamp(), &fan] {
-            house.hear(name, Revision(5), report("on", 0));
+            house.hear(name, Revision(5), Part::Info, Some(&report("on", 0)));
         }
-        house.hear(&lamp(), Revision(6), Fact::Report(None));
+        house.hear(&lamp(), Revision(6), Part::Info, None);
         assert_eq!([seen(&house, &lamp()), seen(&house, &fan)], ["none", "Healthy on"]);
         house.take_changed();
-        house.hear(&fan, Revision(6), Fact::Report(None));
+        house.hear(&fan, Revision(6), Part::Info, None);
         assert_eq!([seen(&house, &lamp()), seen(&house, &fan)], ["Away on", "Away on"]);
         assert_eq!(house.take_changed().devices.len(), 2);
         // Whether they have seen a command is known only from their reports.
-        house.hear(&lamp(), Revision(7), Fact::Set(Some("off".into())));
+        house.hear(&lamp(), Revision(7), Part::Set, Some(b"off"));
         assert_eq!(seen(&house, &lamp()), "Away on, off waits by ");
     }
 
@@ -480,8 +440,8 @@ mod tests {
         let mut house = House::new(None);
         let new = list(&["lamp"]).map(|list| BoardList { member: "7".into(), ..list });
         house.hear_list("kitchen", new);
-        house.hear(&fan, Revision(5), report("on", 0));
-        house.hear(&fan, Revision(6), Fact::Report(None));
+        house.hear(&fan, Revision(5), Part::Info, Some(&report("on", 0)));
+        house.hear(&fan, Revision(6), Part::Info, None);
         let members = |all: &[(&str, &str)]| {
             all.iter().map(|(id, name)| ((*id).to_owned(), (*name).to_owned())).collect::<BTreeMap<_, _>>()
         };
@@ -498,20 +458,20 @@ mod tests {
     fn a_command_waits_until_its_board_has_seen_it() {
         let mut house = House::new(None);
         house.hear_list("kitchen", list(&["lamp"]));
-        house.hear(&lamp(), Revision(5), Fact::Asked(Some("phone".into())));
-        house.hear(&lamp(), Revision(5), Fact::Set(Some("on".into())));
+        house.hear(&lamp(), Revision(5), Part::Asked, Some(b"phone"));
+        house.hear(&lamp(), Revision(5), Part::Set, Some(b"on"));
         assert_eq!(seen(&house, &lamp()), "Away unknown, on waits by phone");
-        house.hear(&lamp(), Revision(6), report("off", 4));
+        house.hear(&lamp(), Revision(6), Part::Info, Some(&report("off", 4)));
         assert_eq!(seen(&house, &lamp()), "Healthy off, on waits by phone");
-        house.hear(&lamp(), Revision(7), Fact::Reason);
-        house.hear(&lamp(), Revision(7), report("on", 5));
-        house.hear(&lamp(), Revision(8), Fact::Report(None));
+        house.hear(&lamp(), Revision(7), Part::Reason, Some(b"phone"));
+        house.hear(&lamp(), Revision(7), Part::Info, Some(&report("on", 5)));
+        house.hear(&lamp(), Revision(8), Part::Info, None);
         assert_eq!(seen(&house, &lamp()), "Away on");
         // A server that starts now finds the same in the keys.
         let mut house = House::new(None);
         house.hear_list("kitchen", list(&["lamp"]));
-        house.hear(&lamp(), Revision(5), Fact::Set(Some("on".into())));
-        house.hear(&lamp(), Revision(7), Fact::Reason);
+        house.hear(&lamp(), Revision(5), Part::Set, Some(b"on"));
+        house.hear(&lamp(), Revision(7), Part::Reason, Some(b"phone"));
         assert_eq!(seen(&house, &lamp()), "Away unknown");
     }
 
@@ -519,11 +479,11 @@ mod tests {
     fn a_server_that_is_cut_off_knows_only_its_own_board() {
         let mut house = House::new(Some("hall"));
         house.hear_list("kitchen", list(&["lamp"]));
-        house.hear(&lamp(), Revision(5), report("on", 0));
+        house.hear(&lamp(), Revision(5), Part::Info, Some(&report("on", 0)));
         let bell = DeviceName::new("hall", "bell");
-        house.hear(&bell, Revision(5), report("on", 0));
-        let Fact::Report(Some(own)) = report("off", 0) else { unreachable!("it is one") };
-        house.own_reports([("bell".to_owned(), *own)].into());
+        house.hear(&bell, Revision(5), Part::Info, Some(&report("on", 0)));
+        let own = Report::parse(&report("off", 0)).expect("a report");
+        house.own_reports([("bell".to_owned(), own)].into());
         assert_eq!([seen(&house, &lamp()), seen(&house, &bell)], ["Healthy on", "Healthy off"]);
         house.take_changed();
         house.cut_off(true);
@@ -543,9 +503,8 @@ mod tests {
                 .enumerate()
         {
             let name = DeviceName::new("kitchen", &at.to_string());
-            let report =
-                Report { kind: kind.into(), line: line.into(), state: state.into(), ..Report::default() };
-            house.hear(&name, Revision(5), Fact::Report(Some(Box::new(report))));
+            let report = format!(r#"{{"state":"{state}","kind":"{kind}","line":"{line}"}}"#);
+            house.hear(&name, Revision(5), Part::Info, Some(report.as_bytes()));
             let expected = if at < 2 { Kind::Sensor } else { Kind::Input };
             assert_eq!(house.state(&name).map(|state| state.kind), Some(expected), "{line}");
         }

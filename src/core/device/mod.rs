@@ -31,7 +31,7 @@ mod wire;
 pub use self::{
     action::{Action, Bias, parse_level},
     closed::{closed_to_delete, closed_to_write},
-    house::{Changed, Fact, House},
+    house::{Changed, House},
     level::Level,
     name::{DEVICES, DeviceName, Part},
     overview::{BoardOverview, Overview},

@@ -34,6 +34,16 @@ pub enum Part {
     Wire(DeviceName),
 }
 
+const NAMED_PARTS: [(Part, &str); 7] = [
+    (Part::Set, "set"),
+    (Part::Asked, "asked"),
+    (Part::Press, "press"),
+    (Part::Reason, "reason"),
+    (Part::Info, "info"),
+    (Part::Saved, "saved"),
+    (Part::Label, "label"),
+];
+
 impl DeviceName {
     pub fn new(board: &str, name: &str) -> DeviceName {
         DeviceName { board: board.to_owned(), name: name.to_owned() }
@@ -47,16 +57,10 @@ impl DeviceName {
     }
 
     pub fn key(&self, part: &Part) -> Bytes {
-        let key = match part {
-            Part::State => format!("{DEVICES}{self}"),
-            Part::Set => format!("{DEVICES}{self}/set"),
-            Part::Asked => format!("{DEVICES}{self}/asked"),
-            Part::Press => format!("{DEVICES}{self}/press"),
-            Part::Reason => format!("{DEVICES}{self}/reason"),
-            Part::Info => format!("{DEVICES}{self}/info"),
-            Part::Saved => format!("{DEVICES}{self}/saved"),
-            Part::Label => format!("{DEVICES}{self}/label"),
-            Part::Wire(input) => format!("{DEVICES}{self}/wire/{input}"),
+        let key = match (part, NAMED_PARTS.iter().find(|(known, _)| known == part)) {
+            (Part::Wire(input), _) => format!("{DEVICES}{self}/wire/{input}"),
+            (_, Some((_, suffix))) => format!("{DEVICES}{self}/{suffix}"),
+            (_, None) => format!("{DEVICES}{self}"),
         };
         key.into_bytes().into()
     }
@@ -67,14 +71,10 @@ impl DeviceName {
         let (board, rest) = path.split_once('/')?;
         let (name, part) = match rest.split_once('/') {
             None => (rest, Part::State),
-            Some((name, "set")) => (name, Part::Set),
-            Some((name, "asked")) => (name, Part::Asked),
-            Some((name, "press")) => (name, Part::Press),
-            Some((name, "reason")) => (name, Part::Reason),
-            Some((name, "info")) => (name, Part::Info),
-            Some((name, "saved")) => (name, Part::Saved),
-            Some((name, "label")) => (name, Part::Label),
-            Some((name, part)) => (name, Part::Wire(DeviceName::exact(part.strip_prefix("wire/")?)?)),
+            Some((name, suffix)) => match NAMED_PARTS.iter().find(|(_, known)| *known == suffix) {
+                Some((part, _)) => (name, part.clone()),
+                None => (name, Part::Wire(DeviceName::exact(suffix.strip_prefix("wire/")?)?)),
+            },
         };
         (!board.is_empty() && !name.is_empty()).then(|| (DeviceName::new(board, name), part))
     }

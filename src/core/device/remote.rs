@@ -57,9 +57,8 @@ pub enum Withdrawal {
 impl RemoteCommand {
     /// Starts to follow a command that was written in `revision`.
     pub fn new(board: &str, revision: Revision, expected_state: Option<String>) -> (RemoteCommand, Step) {
-        let command =
-            RemoteCommand { board: board.to_owned(), revision, expected_state, has_tried_withdrawal: false };
-        (command, Step::Wait(CLAIM_TIMEOUT))
+        let (board, has_tried_withdrawal) = (board.to_owned(), false);
+        (RemoteCommand { board, revision, expected_state, has_tried_withdrawal }, Step::Wait(CLAIM_TIMEOUT))
     }
 
     /// Returns the board's answer, if this report has it.
@@ -72,10 +71,9 @@ impl RemoteCommand {
         if !report.error.is_empty() {
             return Some(Answer::Failed(report.error.clone()));
         }
-        let differs =
-            report.state == UNKNOWN || Level::parse(expected).is_some() && report.state != *expected;
-        let replaced =
-            || Answer::Failed(format!("it is {}, because something else has switched it", report.state));
+        let state = &report.state;
+        let differs = state == UNKNOWN || Level::parse(expected).is_some() && state != expected;
+        let replaced = || Answer::Failed(format!("it is {state}, because something else has switched it"));
         report.wanted.is_empty().then(|| if differs { replaced() } else { Answer::Done })
     }
 

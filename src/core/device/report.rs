@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::DEVICES;
+use crate::types::Bytes;
+
 /// In place of a state that the board does not know.
 pub const UNKNOWN: &str = "unknown";
 
@@ -15,23 +18,8 @@ pub const UNKNOWN: &str = "unknown";
 pub struct Report {
     /// What the hardware has: `on`, `off`, a percentage, a measurement, or `unknown`.
     pub state: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub unit: String,
-    /// `input` or `output`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub direction: String,
-    /// New: `sensor` for inputs that have a number in place of a level.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub kind: String,
-    /// It has levels between off and on.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub dims: bool,
-    /// New: it is an output that only pulses.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub momentary: bool,
-    /// Empty: there is no such device, and `error` says why.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub line: String,
+    #[serde(flatten)]
+    pub device: Listed,
     /// How often an input has come on since its board started.
     #[serde(skip_serializing_if = "is_zero")]
     pub presses: u64,
@@ -72,6 +60,13 @@ pub struct Report {
     pub time: String,
 }
 
+impl Report {
+    /// Returns `None` if another program has written the key, or if it was deleted.
+    pub fn parse(value: &[u8]) -> Option<Report> {
+        serde_json::from_slice(value).ok()
+    }
+}
+
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -83,6 +78,12 @@ pub enum Answer {
     Unknown(String),
     /// The board cannot tell how old the command is, so it has dropped it. A client that still waits can send it again.
     Late,
+}
+
+impl From<Result<(), String>> for Answer {
+    fn from(result: Result<(), String>) -> Answer {
+        result.map_or_else(Answer::Failed, |()| Answer::Done)
+    }
 }
 
 impl Answer {
@@ -118,6 +119,20 @@ impl BoardList {
     /// 1: the board claims and answers commands, and supports timed commands, pulses and `if-unknown`.
     pub const PROTOCOL: u64 = 1;
 
+    pub fn parse(value: &[u8]) -> Option<BoardList> {
+        serde_json::from_slice(value).ok()
+    }
+
+    pub fn key(board: &str) -> Bytes {
+        format!("{DEVICES}{board}").into_bytes().into()
+    }
+
+    /// Returns the board if the key is that of a list.
+    pub fn board_of(key: &[u8]) -> Option<&str> {
+        let board = std::str::from_utf8(key).ok()?.strip_prefix(DEVICES)?;
+        (!board.is_empty() && !board.contains('/')).then_some(board)
+    }
+
     pub fn claims_commands(&self) -> bool {
         self.protocol >= 1
     }
@@ -135,20 +150,36 @@ pub struct ListedLine {
     pub user: String,
 }
 
-/// What does not change as long as a device is the same. The fields are those of `Report`.
+impl ListedLine {
+    /// The kernel keeps 31 bytes of `user`, so it truncates longer device names.
+    pub const DEVICE_BYTES_MAX: usize = 24;
+
+    /// The device that uses the line.
+    pub fn device(&self) -> Option<&str> {
+        self.user.strip_prefix("solder ").filter(|name| !name.is_empty())
+    }
+}
+
+/// The properties of a device, which its reports and its board's list both have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Listed {
-    pub line: String,
-    pub direction: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub kind: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub unit: String,
+    /// `input` or `output`.
+    pub direction: String,
+    /// New: `sensor` for inputs that have a number in place of a level.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub kind: String,
+    /// It has levels between off and on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dims: bool,
+    /// New: it is an output that only pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub momentary: bool,
+    /// Empty in a report: there is no such device, and `error` says why.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub line: String,
 }
 
 /// As reports and lists have it.

@@ -56,25 +56,21 @@ impl Default for Rules {
 impl Rules {
     /// The error is a sentence about rules that contradict each other.
     pub fn check(&self) -> Result<(), &'static str> {
-        let comes_on_by_itself = self.failsafe.is_some_and(|failsafe| failsafe.level.is_on());
-        match (self.on_max.is_some(), self.interlock.is_some()) {
-            // It would go off after the longest time and on again by the failsafe, for ever.
-            (true, _) if comes_on_by_itself => {
-                Err("an output with a longest time on cannot have an 'on' as its failsafe")
+        let (fails_on, starts_on) = (self.safe_level().is_on(), self.initial.is_on());
+        Err(match (self.on_max, &self.interlock, self.pulse) {
+            // It would go off after the longest time and on again by the failsafe, forever.
+            (Some(_), ..) if fails_on => {
+                "an output with a longest time on cannot have an 'on' as its failsafe"
             }
-            (_, true) if comes_on_by_itself => {
-                Err("an output with an interlock cannot have an 'on' as its failsafe")
+            (_, Some(_), _) if fails_on => "an output with an interlock cannot have an 'on' as its failsafe",
+            (_, Some(_), _) if starts_on => "an output with an interlock cannot be on at the start",
+            (.., Some(Duration::ZERO)) => "`pulse` is zero: write for example pulse = \"500ms\"",
+            (.., Some(_)) if fails_on || starts_on => {
+                "an output with `pulse` cannot have 'on' as its `initial` or `failsafe` level"
             }
-            (_, true) if self.initial.is_on() => Err("an output with an interlock cannot be on at the start"),
-            _ if self.pulse.is_some_and(|length| length.is_zero()) => {
-                Err("`pulse` is zero: write for example pulse = \"500ms\"")
-            }
-            _ if self.pulse.is_some() && (comes_on_by_itself || self.initial.is_on()) => {
-                Err("an output with `pulse` cannot have 'on' as its `initial` or `failsafe` level")
-            }
-            (true, _) if self.pulse > self.on_max => Err("`pulse` is longer than `longest-on`"),
-            _ => Ok(()),
-        }
+            (Some(longest), _, Some(pulse)) if pulse > longest => "`pulse` is longer than `longest-on`",
+            _ => return Ok(()),
+        })
     }
 
     pub fn safe_level(&self) -> Level {

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Level, report::UNKNOWN};
 
+/// Longer texts fit on no screen. They are truncated when they are read, and stay whole in the key.
+const LABEL_CHARS_MAX: usize = 80;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct State {
@@ -101,6 +104,19 @@ pub struct Label {
     pub favourite: bool,
 }
 
+impl Label {
+    /// Parses JSON. Any other text is the name alone. Returns `None` if the label is empty.
+    pub fn parse(value: &str) -> Option<Label> {
+        let text = value.trim_start_matches('\u{feff}').trim();
+        let named = |_| Label { name: text.to_owned(), ..Label::default() };
+        let mut label = serde_json::from_str(text).unwrap_or_else(named);
+        for text in [&mut label.name, &mut label.room, &mut label.picture] {
+            *text = text.trim().chars().take(LABEL_CHARS_MAX).collect();
+        }
+        (label != Label::default()).then_some(label)
+    }
+}
+
 impl State {
     /// `None`: it has a number, or its state is unknown.
     pub fn level(&self) -> Option<Level> {
@@ -115,5 +131,32 @@ impl State {
     pub fn is_wanted_on(&self) -> Option<bool> {
         let wanted = self.wanted.as_ref().and_then(|wanted| Level::parse(&wanted.level));
         wanted.or_else(|| self.level()).map(Level::is_on)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_as_people_write_them() {
+        let named = |name: &str| Some(Label { name: name.into(), ..Label::default() });
+        let whole = Label {
+            name: "Ceiling light".into(),
+            room: "Kitchen".into(),
+            picture: "lamp".into(),
+            favourite: true,
+        };
+        let json = r#"{"name":"Ceiling light","room":"Kitchen","picture":"lamp","favourite":true}"#;
+        assert_eq!(serde_json::to_string(&whole).unwrap(), json);
+        assert_eq!(Label::parse(json), Some(whole));
+        assert_eq!(
+            Label::parse("\u{feff}{\"name\": \" Ceiling light \", \"colour\": 3}\r\n"),
+            named("Ceiling light")
+        );
+        assert_eq!(Label::parse("Ceiling light\n"), named("Ceiling light"));
+        assert_eq!(Label::parse("{\"name\":"), named("{\"name\":"));
+        assert_eq!((Label::parse(""), Label::parse("{}")), (None, None));
+        assert_eq!(Label::parse(&"é".repeat(100)), named(&"é".repeat(80)));
     }
 }

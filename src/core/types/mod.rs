@@ -5,6 +5,7 @@
 //!
 //! Not here: sockets, files, clocks, threads, randomness.
 
+mod backoff;
 mod bugs;
 mod bytes;
 mod command;
@@ -24,6 +25,7 @@ mod start;
 mod step;
 mod users;
 
+pub use backoff::Backoff;
 pub use bugs::{Bug, Bugs};
 pub use bytes::Bytes;
 pub use command::{

@@ -7,24 +7,19 @@ use std::{
     io,
     path::{Path, PathBuf},
     task::{Context, Poll},
+    time::Duration,
 };
 
 use async_io::Async;
 use gpiocdev::{
     Error, Request,
     chip::{Chip, chips},
-    line::{self, Direction, EdgeDetection, EdgeEvent, EdgeKind},
-    request::Builder,
+    line::{self, Direction, EdgeDetection::BothEdges, EdgeEvent, EdgeKind},
 };
 
 use super::{Change, InputLine, OutputLine, names};
-use crate::{
-    device::{Level, ListedLine, direction},
-    devices::{
-        Bias,
-        settings::{Device, Drive, Kind},
-    },
-};
+use crate::device::{Bias, Level, ListedLine, direction};
+use crate::devices::settings::{Device, Drive, Kind};
 
 /// The kernel cuts the names of users after this.
 const USER_BYTES_MAX: usize = 31;
@@ -69,26 +64,19 @@ fn open() -> Result<(Vec<Open>, Vec<names::Chip>), String> {
         Some((Open { chip, infos }, names::Chip { names, lines }))
     };
     let all: (Vec<Open>, Vec<names::Chip>) = paths.iter().filter_map(read).unzip();
-    if all.0.is_empty() {
-        Err(format!(
-            "{} cannot be opened: the user that runs solder has to be in the group 'gpio'",
-            first.display()
-        ))
-    } else {
-        Ok(all)
-    }
+    let advice = "the user that runs solder has to be in the group 'gpio'";
+    if all.0.is_empty() { Err(format!("{} cannot be opened: {advice}", first.display())) } else { Ok(all) }
 }
 
 /// The device that has the chip: an expander on an I2C bus is known by its address. Empty: it cannot be told.
 fn device(chip: &str) -> String {
     let folder = Path::new("/sys/bus/gpio/devices").join(chip).canonicalize();
-    let device =
-        folder.ok().and_then(|folder| Some(folder.parent()?.file_name()?.to_string_lossy().into_owned()));
-    device.unwrap_or_default()
+    let name = |folder: PathBuf| Some(folder.parent()?.file_name()?.to_string_lossy().into_owned());
+    folder.ok().and_then(name).unwrap_or_default()
 }
 
-/// Takes the line of a device.
-fn take(name: &str, device: &Device, configure: impl FnOnce(&mut Builder)) -> Result<Request, String> {
+/// Takes the line of a device. An output has `level` from the first moment.
+fn take(name: &str, device: &Device, level: Level) -> Result<Async<Request>, String> {
     let (mut all, names) = open()?;
     let ((at, offset), warning) = names::find(&names, &device.line)?;
     if let Some(warning) = warning {
@@ -99,9 +87,15 @@ fn take(name: &str, device: &Device, configure: impl FnOnce(&mut Builder)) -> Re
     while user.len() > USER_BYTES_MAX {
         user.pop();
     }
-    let mut builder = Request::builder();
+    let (mut builder, value) = (Request::builder(), level.is_on().into());
     builder.on_chip(chip.path()).with_line(offset).with_consumer(user);
-    configure(&mut builder);
+    match device.kind {
+        Kind::Input(Duration::ZERO) => builder.as_input().with_edge_detection(BothEdges),
+        Kind::Input(time) => builder.as_input().with_edge_detection(BothEdges).with_debounce_period(time),
+        Kind::Output(Drive::OpenDrain) => builder.as_output(value).with_drive(line::Drive::OpenDrain),
+        Kind::Output(Drive::OpenSource) => builder.as_output(value).with_drive(line::Drive::OpenSource),
+        _ => builder.as_output(value),
+    };
     if device.is_active_low {
         builder.as_active_low();
     }
@@ -111,38 +105,19 @@ fn take(name: &str, device: &Device, configure: impl FnOnce(&mut Builder)) -> Re
         Bias::PullUp => drop(builder.with_bias(line::Bias::PullUp)),
         Bias::PullDown => drop(builder.with_bias(line::Bias::PullDown)),
     }
-    builder.request().map_err(|error| match chip.line_info(offset) {
+    let request = builder.request().map_err(|error| match chip.line_info(offset) {
         Ok(info) if info.used => format!("{} is in use by {:?}", device.line, info.consumer),
         _ => format!("{} cannot be used: {}", device.line, io_error(error)),
-    })
+    })?;
+    Async::new(request).map_err(|error| format!("{} cannot be watched: {error}", device.line))
 }
 
 pub(super) fn output(name: &str, device: &Device, level: Level) -> Result<Output, String> {
-    let request = take(name, device, |builder| {
-        builder.as_output(level.is_on().into());
-        match device.kind {
-            Kind::Output(Drive::OpenDrain) => drop(builder.with_drive(line::Drive::OpenDrain)),
-            Kind::Output(Drive::OpenSource) => drop(builder.with_drive(line::Drive::OpenSource)),
-            _ => {}
-        }
-    })?;
-    Ok(Output(watched(device, request)?))
+    take(name, device, level).map(Output)
 }
 
 pub(super) fn input(name: &str, device: &Device) -> Result<Input, String> {
-    let request = take(name, device, |builder| {
-        builder.as_input().with_edge_detection(EdgeDetection::BothEdges);
-        if let Kind::Input(debounce) = device.kind
-            && !debounce.is_zero()
-        {
-            builder.with_debounce_period(debounce);
-        }
-    })?;
-    Ok(Input { request: watched(device, request)?, seen: 0 })
-}
-
-fn watched(device: &Device, request: Request) -> Result<Async<Request>, String> {
-    Async::new(request).map_err(|error| format!("{} cannot be watched: {error}", device.line))
+    Ok(Input { request: take(name, device, Level::OFF)?, seen: 0 })
 }
 
 /// The next event of a line. Errors: its chip has gone.

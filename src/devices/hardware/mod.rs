@@ -15,11 +15,8 @@ use std::{
 use super::settings::{Chips, Device, Kind};
 use crate::device::{Level, ListedLine};
 
-pub(super) use self::sensor::{measure, number_in};
-use self::{
-    simulated::{Dimmer, Simulated},
-    sysfs::{Channel, Led},
-};
+use self::simulated::{Dimmer, Simulated};
+use self::sysfs::{Channel, Led};
 
 const SYS: &str = "/sys";
 
@@ -79,13 +76,7 @@ impl Hardware {
             (Kind::Led(name), _) => sysfs::led(Path::new(SYS), name).map(|_| None),
             (Kind::Pwm(pwm), _) => sysfs::has_channel(Path::new(SYS), pwm).map(|()| None),
             (_, Hardware::Kernel) => kernel::place(&device.line).map(Some),
-            (_, Hardware::Simulated(simulated)) => {
-                let is_meant = |line: &ListedLine| [&line.name, &line.place].contains(&&device.line);
-                let found = simulated.lines().into_iter().find(is_meant);
-                let none =
-                    || format!("there is no line {:?}: the simulated ones are GPIO0 to GPIO27", device.line);
-                found.map(|line| Some(line.place)).ok_or_else(none)
-            }
+            (_, Hardware::Simulated(_)) => simulated::place(device).map(Some),
         }
     }
 
@@ -108,7 +99,7 @@ impl Hardware {
     pub(super) fn input(&self, name: &str, device: &Device) -> Result<Box<dyn InputLine>, String> {
         match self {
             Hardware::Kernel => Ok(Box::new(kernel::input(name, device)?)),
-            Hardware::Simulated(simulated) => Ok(Box::new(simulated.input(name, device)?)),
+            Hardware::Simulated(simulated) => Ok(Box::new(simulated.take(name, device)?)),
         }
     }
 
@@ -116,10 +107,7 @@ impl Hardware {
     pub(super) fn play(&self, device: &Device, level: Level) -> Result<(), String> {
         match self {
             Hardware::Kernel => Err("only simulated inputs can be pressed by a command".to_owned()),
-            Hardware::Simulated(simulated) => {
-                simulated.play(device, level);
-                Ok(())
-            }
+            Hardware::Simulated(simulated) => simulated.play(device, level),
         }
     }
 }

@@ -63,12 +63,8 @@ pub(super) fn find(chips: &[Chip], line: &str) -> Result<(Place, Option<String>)
     // Released settings got the first one, and go on.
     let warning = (all.len() > 1).then(|| {
         let places: Vec<String> = all.iter().map(|one| place(chips, *one)).collect();
-        format!(
-            "there are {} lines {line:?}: {} is used. Write which one: {}",
-            all.len(),
-            places[0],
-            places.join(" or ")
-        )
+        let (count, choices) = (places.len(), places.join(" or "));
+        format!("there are {count} lines {line:?}: {} is used. Write which one: {choices}", places[0])
     });
     Ok((all[0], warning))
 }

@@ -19,7 +19,8 @@ use std::{
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::{devices::settings::FILE_TIME_LIMIT, input};
+use crate::devices::settings::{FILE_TIME_LIMIT, Source};
+use crate::{input, programs::Place};
 
 /// More than any sensor says. The file may be something else.
 const FILE_BYTES_MAX: u64 = 4096;
@@ -36,39 +37,52 @@ const NEAR: f64 = 10_000.0;
 /// Units are short: what is longer is an error message with a number in it.
 const UNIT_CHARS_MAX: usize = 8;
 
-/// Reads a sensor, which may take a second. `last` is what it said before, if that was good.
-pub(in crate::devices) fn measure(file: &Path, last: Option<f64>) -> Result<f64, String> {
-    let wrong = |what: &str| format!("{} {what}", file.display());
-    let text = read(file).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => {
-            wrong("is not there: check that the sensor is connected, or that its program runs")
+const MISSING: &str = "is not there: check that the sensor is connected, or that its program runs";
+const EMPTY: &str = "is empty: its program should write another file, and rename that to this name";
+const CHECKSUM: &str = "has a wrong checksum: check the cable and the pull-up resistor of the 1-Wire bus";
+const GROUNDED: &str = "has only zeros: the data line of the 1-Wire bus is connected to ground";
+const RESET: &str = "says 85 °C, as a 1-Wire thermometer does after losing its power: check its supply";
+
+impl Source {
+    /// Returns the number before scaling. `last` is the previous one.
+    pub(in crate::devices) async fn read(
+        self,
+        place: Place,
+        name: String,
+        last: Option<f64>,
+    ) -> Result<f64, String> {
+        match self {
+            // A sensor on a slow bus takes up to a second, and one on a broken bus may never return.
+            Source::File(file) => smol::unblock(move || measure(&file, last)).await,
+            Source::Program(program) => match &*place.run(name, program, None).await? {
+                "" => Err("its program has printed nothing".to_owned()),
+                text => number_in(text).map_err(|error| format!("its program has printed {error}")),
+            },
         }
-        _ => wrong(&format!("cannot be read: {error}")),
-    })?;
-    if input::bare(&text).is_empty() {
-        return Err(wrong("is empty: its program should write another file, and rename that to this name"));
     }
-    let answer = text.split_once("crc=");
-    if let Some((bytes, verdict)) = answer {
-        if verdict.split_whitespace().nth(1) != Some("YES") {
-            return Err(wrong(
-                "has a wrong checksum: the 1-Wire bus has damaged the answer, check its cable and its pull-up resistor",
-            ));
-        }
-        // The checksum of zeros is zero.
-        if bytes.split_whitespace().all(|byte| matches!(byte, "00" | ":")) {
-            return Err(wrong("has only zeros: the data line of the 1-Wire bus is connected to ground"));
-        }
-    }
-    let number = text.rsplit_once("t=").map_or(&*text, |(_, number)| number);
-    let number = number_in(number).map_err(|error| wrong(&format!("has {error}")))?;
-    let is_near = last.is_some_and(|last| (number - last).abs() <= NEAR);
-    if number == POWER_ON && !is_near && (answer.is_some() || is_thermometer(file)) {
-        return Err(wrong(
-            "says 85 °C, as a 1-Wire thermometer does that has just lost its power: check its supply",
-        ));
-    }
-    Ok(number)
+}
+
+fn measure(file: &Path, last: Option<f64>) -> Result<f64, String> {
+    let read = read(file).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => MISSING.to_owned(),
+        _ => format!("cannot be read: {error}"),
+    });
+    read.and_then(|text| parse(file, &text, last)).map_err(|error| format!("{} {error}", file.display()))
+}
+
+fn parse(file: &Path, text: &str, last: Option<f64>) -> Result<f64, String> {
+    let one_wire = text.split_once("crc=");
+    // The checksum of zeros is zero.
+    let is_zero = |bytes: &str| bytes.split_whitespace().all(|byte| matches!(byte, "00" | ":"));
+    let number = match one_wire {
+        _ if input::bare(text).is_empty() => return Err(EMPTY.to_owned()),
+        Some((_, crc)) if crc.split_whitespace().nth(1) != Some("YES") => return Err(CHECKSUM.to_owned()),
+        Some((bytes, _)) if is_zero(bytes) => return Err(GROUNDED.to_owned()),
+        _ => text.rsplit_once("t=").map_or(text, |(_, number)| number),
+    };
+    let number = number_in(number).map_err(|error| format!("has {error}"))?;
+    let is_sudden = number == POWER_ON && last.is_none_or(|last| (number - last).abs() > NEAR);
+    if is_sudden && (one_wire.is_some() || is_thermometer(file)) { Err(RESET.to_owned()) } else { Ok(number) }
 }
 
 /// In any encoding: the sign of degrees alone is no reason to refuse a number.
@@ -79,9 +93,8 @@ fn read(file: &Path) -> io::Result<String> {
     let deadline = Instant::now() + FILE_TIME_LIMIT;
     // A pipe or a serial port that stays silent must not occupy this thread forever.
     let wait = |file: &File| {
-        let timeout = Timespec::try_from(deadline.saturating_duration_since(Instant::now()))
-            .map_err(io::Error::other)?;
-        let ready = poll(&mut [PollFd::new(file, PollFlags::IN)], Some(&timeout))?;
+        let timeout = Timespec::try_from(deadline.saturating_duration_since(Instant::now())).ok();
+        let ready = poll(&mut [PollFd::new(file, PollFlags::IN)], timeout.as_ref())?;
         if ready == 0 { Err(io::Error::from(io::ErrorKind::TimedOut)) } else { Ok(()) }
     };
     if is_pipe {
@@ -100,14 +113,13 @@ fn read(file: &Path) -> io::Result<String> {
 fn is_thermometer(file: &Path) -> bool {
     let path = file.canonicalize().unwrap_or_else(|_| file.to_owned());
     path.iter().filter_map(|part| part.to_str()?.split_once('-')).any(|(family, id)| {
-        FAMILIES.contains(&&*family.to_ascii_lowercase())
-            && id.len() == 12
-            && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+        let is_id = id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_id && FAMILIES.contains(&&*family.to_ascii_lowercase())
     })
 }
 
 /// The number of a text such as `21.5`, `21,5 °C` or `temp=47.2'C`. Errors: the text, and what is wrong with it.
-pub(in crate::devices) fn number_in(text: &str) -> Result<f64, String> {
+fn number_in(text: &str) -> Result<f64, String> {
     let text = input::bare(text);
     let wrong = |what: &str| {
         let line: String = text.lines().next().unwrap_or_default().chars().take(60).collect();
@@ -261,5 +273,17 @@ mod tests {
         for text in ["1,250", "-21,562 l"] {
             assert!(number_in(text).is_err_and(|error| error.contains("a thousand times")), "{text}");
         }
+    }
+
+    #[test]
+    fn the_output_of_a_program_is_parsed_like_a_file() {
+        let run = |script: &str| {
+            let words = ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
+            let program = crate::programs::Program { words, time_limit: std::time::Duration::from_secs(60) };
+            smol::block_on(Source::Program(program).read(Place::default(), "a".to_owned(), None))
+        };
+        assert_eq!(run("echo 21,5 °C"), Ok(21.5));
+        assert!(run("echo nan").is_err_and(|error| error.contains("printed \"nan\", which is no")));
+        assert!(run("true").is_err_and(|error| error.contains("printed nothing")));
     }
 }

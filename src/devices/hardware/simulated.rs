@@ -2,7 +2,6 @@
 
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
     io,
     rc::Rc,
     task::{Context, Poll, Waker},
@@ -17,19 +16,24 @@ use crate::{
 const LABEL: &str = "simulated";
 const LINES: usize = 28;
 
-fn line_of(device: &Device) -> String {
-    match device.line.strip_prefix("simulated:") {
-        Some(offset) => format!("GPIO{offset}"),
-        None => device.line.clone(),
-    }
+/// Accepts `GPIO17` and `simulated:17`.
+fn number_of(line: &str) -> Result<usize, String> {
+    let found =
+        (0..LINES).find(|number| line == format!("GPIO{number}") || line == format!("{LABEL}:{number}"));
+    found.ok_or_else(|| format!("there is no line {line:?}: the simulated ones are GPIO0 to GPIO27"))
+}
+
+pub(super) fn place(device: &Device) -> Result<String, String> {
+    Ok(format!("{LABEL}:{}", number_of(&device.line)?))
 }
 
 #[derive(Clone)]
 pub(in crate::devices) struct Simulated(Rc<RefCell<Chip>>);
 
 struct Chip {
-    wires: Vec<(String, String)>,
-    lines: BTreeMap<String, Pin>,
+    /// Each cable is listed in both directions.
+    wires: Vec<(usize, usize)>,
+    lines: [Pin; LINES],
 }
 
 #[derive(Default)]
@@ -65,28 +69,18 @@ impl Pin {
 }
 
 impl Chip {
-    fn ends(&self, line: &str) -> Vec<&Pin> {
-        let ends = self.wires.iter().flat_map(|(one, other)| [(one, other), (other, one)]);
-        ends.filter(|(own, _)| *own == line).filter_map(|(_, end)| self.lines.get(end)).collect()
-    }
-
     /// What drives a line is stronger than any pull, and its own pull is stronger than one at the other end.
-    fn is_high(&self, line: &str) -> bool {
-        let (own, ends) = (&self.lines[line], self.ends(line));
-        let first =
-            |level: fn(&Pin) -> Option<bool>| level(own).or_else(|| ends.iter().find_map(|end| level(end)));
-        let driven = first(|pin| pin.driven).or_else(|| first(Pin::contact));
-        driven.or_else(|| first(Pin::pull)).unwrap_or(own.floats_high)
+    fn is_high(&self, line: usize) -> bool {
+        let ends = self.wires.iter().filter(|(own, _)| *own == line).map(|(_, end)| &self.lines[*end]);
+        let pins = [&self.lines[line]].into_iter().chain(ends);
+        let forces: [fn(&Pin) -> Option<bool>; 3] = [|pin| pin.driven, Pin::contact, Pin::pull];
+        forces.iter().find_map(|force| pins.clone().find_map(force)).unwrap_or(self.lines[line].floats_high)
     }
 
-    fn change(&mut self, line: &str, change: impl FnOnce(&mut Pin)) {
-        if let Some(pin) = self.lines.get_mut(line) {
-            change(pin);
-        }
-        let levels: Vec<(String, bool)> =
-            self.lines.keys().map(|line| (line.clone(), self.is_high(line))).collect();
-        for (line, is_high) in levels {
-            let pin = self.lines.get_mut(&line).expect("it is there");
+    fn change(&mut self, line: usize, change: impl FnOnce(&mut Pin)) {
+        change(&mut self.lines[line]);
+        for line in 0..LINES {
+            let (is_high, pin) = (self.is_high(line), &mut self.lines[line]);
             if pin.is_high != is_high {
                 (pin.is_high, pin.edges) = (is_high, pin.edges.wrapping_add(1));
                 pin.waker.take().into_iter().for_each(Waker::wake);
@@ -110,31 +104,26 @@ impl OutputLine for Dimmer {
 
 impl Simulated {
     pub(super) fn new(pairs: &[(String, String)]) -> Simulated {
-        let names = (0..LINES).map(|line| format!("GPIO{line}"));
-        let lines = names.map(|name| (name, Pin::default())).collect();
-        Simulated(Rc::new(RefCell::new(Chip { wires: pairs.to_vec(), lines })))
+        let wires = pairs.iter().filter_map(|(one, other)| number_of(one).ok().zip(number_of(other).ok()));
+        let wires = wires.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
+        Simulated(Rc::new(RefCell::new(Chip { wires, lines: Default::default() })))
     }
 
     pub(super) fn lines(&self) -> Vec<ListedLine> {
-        let chip = self.0.borrow();
-        let line = |number: usize| {
+        let line = |(number, pin): (usize, &Pin)| {
             let (name, place) = (format!("GPIO{number}"), format!("{LABEL}:{number}"));
-            let pin = &chip.lines[&name];
             let user = pin.user.clone().unwrap_or_default();
             ListedLine { name, place, direction: direction(pin.is_output), user }
         };
-        (0..LINES).map(line).collect()
+        self.0.borrow().lines.iter().enumerate().map(line).collect()
     }
 
-    fn take(&self, name: &str, device: &Device) -> Result<Taken, String> {
-        let line = line_of(device);
-        let mut chip = self.0.borrow_mut();
-        match chip.lines.get(&line) {
-            None => return Err(format!("there is no line {line}: the simulated ones are GPIO0 to GPIO27")),
-            Some(Pin { user: Some(user), .. }) => return Err(format!("{line} is in use by {user:?}")),
-            Some(_) => {}
+    pub(super) fn take(&self, name: &str, device: &Device) -> Result<Taken, String> {
+        let (line, mut chip) = (number_of(&device.line)?, self.0.borrow_mut());
+        if let Some(user) = &chip.lines[line].user {
+            return Err(format!("GPIO{line} is in use by {user:?}"));
         }
-        chip.change(&line, |pin| {
+        chip.change(line, |pin| {
             pin.user = Some(format!("solder {name}"));
             pin.is_output = device.is_output();
             pin.floats_high = device.is_active_low && !pin.is_output;
@@ -143,7 +132,12 @@ impl Simulated {
                 pin.bias = device.bias;
             }
         });
-        Ok(Taken { chip: self.clone(), line, is_active_low: device.is_active_low, edges: 0 })
+        Ok(Taken {
+            chip: self.clone(),
+            line,
+            is_active_low: device.is_active_low,
+            edges: chip.lines[line].edges,
+        })
     }
 
     pub(super) fn output(&self, name: &str, device: &Device, level: Level) -> Result<Taken, String> {
@@ -152,22 +146,17 @@ impl Simulated {
         Ok(taken)
     }
 
-    pub(super) fn input(&self, name: &str, device: &Device) -> Result<Taken, String> {
-        let mut taken = self.take(name, device)?;
-        taken.edges = self.0.borrow().lines[&taken.line].edges;
-        Ok(taken)
-    }
-
     /// Presses or releases a button that is connected to an input.
-    pub(super) fn play(&self, device: &Device, level: Level) {
-        self.0.borrow_mut().change(&line_of(device), |pin| pin.is_pressed = level.is_on());
+    pub(super) fn play(&self, device: &Device, level: Level) -> Result<(), String> {
+        number_of(&device.line)
+            .map(|line| self.0.borrow_mut().change(line, |pin| pin.is_pressed = level.is_on()))
     }
 }
 
 /// A line with its user.
 pub(super) struct Taken {
     chip: Simulated,
-    line: String,
+    line: usize,
     is_active_low: bool,
     /// The number of changes that have been reported.
     edges: u32,
@@ -175,7 +164,7 @@ pub(super) struct Taken {
 
 impl Drop for Taken {
     fn drop(&mut self) {
-        self.chip.0.borrow_mut().change(&self.line, |pin| {
+        self.chip.0.borrow_mut().change(self.line, |pin| {
             // Like a real line, it keeps its pull, and what is connected stays as it is.
             (pin.user, pin.is_output, pin.driven) = (None, false, None);
         });
@@ -185,19 +174,19 @@ impl Drop for Taken {
 impl OutputLine for Taken {
     fn set(&mut self, level: Level) -> io::Result<()> {
         let is_high = level.is_on() != self.is_active_low;
-        self.chip.0.borrow_mut().change(&self.line, |pin| pin.driven = Some(is_high));
+        self.chip.0.borrow_mut().change(self.line, |pin| pin.driven = Some(is_high));
         Ok(())
     }
 }
 
 impl InputLine for Taken {
     fn is_on(&self) -> io::Result<bool> {
-        Ok(self.chip.0.borrow().lines[&self.line].is_high != self.is_active_low)
+        Ok(self.chip.0.borrow().lines[self.line].is_high != self.is_active_low)
     }
 
     fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Change>> {
         let mut chip = self.chip.0.borrow_mut();
-        let pin = chip.lines.get_mut(&self.line).expect("it was taken");
+        let pin = &mut chip.lines[self.line];
         let edges = pin.edges.wrapping_sub(self.edges);
         if edges == 0 {
             pin.waker = Some(context.waker().clone());
@@ -234,9 +223,8 @@ mod tests {
     fn a_wire_joins_two_lines() {
         let chip = Simulated::new(&[("GPIO22".into(), "GPIO27".into())]);
         let mut lamp = chip.output("lamp", &output("GPIO22"), Level::OFF).expect("free");
-        let mut sensor = chip.input("sensor", &input("GPIO27")).expect("free");
-        let mut inverted =
-            chip.input("low", &Device { is_active_low: true, ..input("GPIO5") }).expect("free");
+        let mut sensor = chip.take("sensor", &input("GPIO27")).expect("free");
+        let mut inverted = chip.take("low", &Device { is_active_low: true, ..input("GPIO5") }).expect("free");
         assert_eq!((change(&mut sensor), inverted.is_on().expect("in memory")), (None, false));
         lamp.set(Level::ON).expect("in memory");
         assert_eq!(change(&mut sensor), Some(Change { is_on: true, edges: 1 }));
@@ -244,14 +232,14 @@ mod tests {
         lamp.set(Level::ON).expect("in memory");
         assert_eq!(change(&mut sensor), Some(Change { is_on: true, edges: 2 }));
         assert_eq!(change(&mut sensor), None);
-        chip.play(&Device { is_active_low: true, ..input("GPIO5") }, Level::ON);
+        chip.play(&Device { is_active_low: true, ..input("GPIO5") }, Level::ON).expect("a line");
         assert_eq!(change(&mut inverted), Some(Change { is_on: true, edges: 1 }));
     }
 
     #[test]
     fn pulls_are_weak() {
         let chip = Simulated::new(&[("GPIO22".into(), "GPIO27".into())]);
-        let pulled = |line: &str, bias| chip.input("x", &Device { bias, ..input(line) }).expect("free");
+        let pulled = |line: &str, bias| chip.take("x", &Device { bias, ..input(line) }).expect("free");
         let up = pulled("GPIO22", Bias::PullUp);
         let down = pulled("GPIO27", Bias::PullDown);
         let is_on = |line: &Taken| line.is_on().expect("in memory");
@@ -275,11 +263,11 @@ mod tests {
             (Bias::None, true, false),
         ] {
             let device = Device { bias, is_active_low, ..input("GPIO5") };
-            let mut button = chip.input("button", &device).expect("free");
-            let mut other = chip.input("other", &Device { is_active_low, ..input("GPIO6") }).expect("free");
+            let mut button = chip.take("button", &device).expect("free");
+            let mut other = chip.take("other", &Device { is_active_low, ..input("GPIO6") }).expect("free");
             assert_eq!(button.is_on().expect("in memory"), idle, "{device:?}");
             for level in [Level::ON, Level::OFF] {
-                chip.play(&device, level);
+                chip.play(&device, level).expect("a line");
                 let expected = Some(Change { is_on: level.is_on() != idle, edges: 1 });
                 assert_eq!(
                     (change(&mut button), change(&mut other)),
@@ -294,13 +282,13 @@ mod tests {
     fn a_line_that_is_taken_anew_keeps_its_level() {
         let chip = Simulated::new(&[("GPIO5".into(), "GPIO6".into())]);
         let device = Device { bias: Bias::PullUp, ..input("GPIO5") };
-        let mut other = chip.input("other", &input("GPIO6")).expect("free");
-        drop(chip.input("button", &device).expect("free"));
+        let mut other = chip.take("other", &input("GPIO6")).expect("free");
+        drop(chip.take("button", &device).expect("free"));
         assert_eq!(change(&mut other), Some(Change { is_on: true, edges: 1 }));
-        let button = chip.input("button", &input("GPIO5")).expect("free");
-        chip.play(&device, Level::ON);
+        let button = chip.take("button", &input("GPIO5")).expect("free");
+        chip.play(&device, Level::ON).expect("a line");
         drop(button);
-        assert!(!chip.input("button", &device).expect("free").is_on().expect("in memory"), "still pressed");
+        assert!(!chip.take("button", &device).expect("free").is_on().expect("in memory"), "still pressed");
         assert_eq!(change(&mut other), Some(Change { is_on: false, edges: 1 }));
     }
 
@@ -315,7 +303,7 @@ mod tests {
         drop(lamp);
         assert_eq!(line("GPIO22").user, "");
         assert!(
-            chip.input("x", &input("GPIO28")).map(drop).is_err_and(|error| error.contains("GPIO0 to GPIO27"))
+            chip.take("x", &input("GPIO28")).map(drop).is_err_and(|error| error.contains("GPIO0 to GPIO27"))
         );
     }
 }

@@ -132,17 +132,13 @@ fn chip(sys: &Path, name: &str) -> Result<PathBuf, String> {
 /// Whether there is this channel, which the kernel shows only once it is used.
 pub(super) fn has_channel(sys: &Path, pwm: &Pwm) -> Result<(), String> {
     let channels = number(&chip(sys, &pwm.chip)?.join("npwm"))?;
-    if pwm.channel < channels {
-        Ok(())
-    } else {
-        Err(format!("{} has no channel {}: it has {channels}, from 0 on", pwm.chip, pwm.channel))
-    }
+    let missing = || format!("{} has no channel {}: it has {channels}, from 0 on", pwm.chip, pwm.channel);
+    (pwm.channel < channels).then_some(()).ok_or_else(missing)
 }
 
 fn names(folder: &Path) -> String {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut names: Vec<String> =
-        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    let mut names = Vec::from_iter(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()));
     names.sort_unstable();
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
@@ -161,12 +157,8 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 }
 
 fn denied(path: &Path, error: &io::Error) -> String {
-    let advice = match error.kind() {
-        io::ErrorKind::PermissionDenied => {
-            ": the user that runs solder needs write access, which the package's udev rules give"
-        }
-        _ => "",
-    };
+    let advice = ": the user that runs solder needs write access, which the package's udev rules give";
+    let advice = if error.kind() == io::ErrorKind::PermissionDenied { advice } else { "" };
     format!("{} cannot be written: {error}{advice}", path.display())
 }
 

@@ -8,7 +8,7 @@
 //! A line that cannot be read is left out: a power cut may have cut the last one, or filled it with zeros.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs::{self, DirBuilder, OpenOptions},
     io::{self, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
@@ -32,10 +32,8 @@ const BYTES_MAX: u64 = 8 * 96 * 1024;
 pub(super) fn append(folder: &Path, points: &[Point]) -> io::Result<()> {
     let mut days: BTreeMap<String, String> = BTreeMap::new();
     for point in points {
-        let Some(day) = day(point.at_s) else { continue };
-        let text = days.entry(day).or_default();
-        text.push_str(&line(point));
-        text.push('\n');
+        let Ok(at_s) = u64::try_from(point.at_s) else { continue };
+        days.entry(logging::utc(at_s).chars().take(10).collect()).or_default().push_str(&line(point));
     }
     if days.is_empty() {
         return Ok(());
@@ -47,11 +45,6 @@ pub(super) fn append(folder: &Path, points: &[Point]) -> io::Result<()> {
         file.write_all(format!("\n{text}").as_bytes())?;
     }
     make_room(folder)
-}
-
-fn day(at_s: i64) -> Option<String> {
-    let utc = logging::utc(u64::try_from(at_s).ok()?);
-    utc.get(..10).map(str::to_owned)
 }
 
 /// The files of days, the oldest first, with their sizes. Others are not ours.
@@ -71,9 +64,7 @@ fn days(folder: &Path) -> io::Result<BTreeMap<String, u64>> {
 fn make_room(folder: &Path) -> io::Result<()> {
     let mut days = days(folder)?;
     while days.len() > DAYS_MAX || days.len() > 1 && days.values().sum::<u64>() > BYTES_MAX {
-        if let Some((oldest, _)) = days.pop_first() {
-            fs::remove_file(folder.join(oldest))?;
-        }
+        fs::remove_file(folder.join(days.pop_first().expect("there are several").0))?;
     }
     Ok(())
 }
@@ -95,26 +86,21 @@ pub(super) fn read(folder: &Path, device: &str) -> Told {
 }
 
 pub(super) fn rename(folder: &Path, names: &BTreeMap<String, String>) -> io::Result<()> {
-    let days = match days(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        days => days?,
-    };
-    let taken: BTreeSet<&String> = names.values().collect();
-    for day in days.into_keys() {
+    if names.is_empty() || !folder.exists() {
+        return Ok(());
+    }
+    for day in days(folder)?.into_keys() {
         let text = fs::read(folder.join(&day))?;
         let points: Vec<Point> = text.split(|byte| *byte == b'\n').filter_map(point).collect();
         if !points.iter().any(|point| names.contains_key(&point.device)) {
             continue;
         }
         // What had the new name before was another device.
-        let kept = points
-            .into_iter()
-            .filter(|point| !taken.contains(&point.device) || names.contains_key(&point.device));
-        let renamed = kept.map(|point| {
-            let device = names.get(&point.device).cloned().unwrap_or(point.device);
-            line(&Point { device, ..point })
+        let renamed = points.into_iter().filter_map(|point| match names.get(&point.device) {
+            Some(new) => Some(Point { device: new.clone(), ..point }),
+            None => names.values().all(|new| *new != point.device).then_some(point),
         });
-        write_whole(folder, &day, &(renamed.collect::<Vec<_>>().join("\n") + "\n"))?;
+        write_whole(folder, &day, &String::from_iter(renamed.map(|point| line(&point))))?;
     }
     Ok(())
 }
@@ -127,18 +113,17 @@ fn line(Point { at_s, device, what }: &Point) -> String {
         }
         What::Measured(Measured { last, low, high }) => json!([at_s, device, last, low, high]),
     };
-    line.to_string()
+    format!("{line}\n")
 }
 
 fn point(line: &[u8]) -> Option<Point> {
     let line: Vec<Value> = serde_json::from_slice(line).ok()?;
     let text = |place: usize| line.get(place)?.as_str().map(str::to_owned);
     let number = |place: usize| line.get(place)?.as_f64();
+    let or_last = |place: usize| number(place).or(number(2));
     let (at_s, device) = (line.first()?.as_i64()?, text(1)?);
     let what = match number(2) {
-        Some(last) => {
-            What::Measured(Measured { last, low: number(3).unwrap_or(last), high: number(4).unwrap_or(last) })
-        }
+        Some(last) => What::Measured(Measured { last, low: or_last(3)?, high: or_last(4)? }),
         None => What::Changed(Change { state: text(2)?, by: text(3)? }),
     };
     Some(Point { at_s, device, what })

@@ -21,11 +21,11 @@ use std::{
 };
 
 use async_io::Timer;
-use futures_lite::future::or;
 
 pub use self::series::{Change, Measured};
 use self::series::{Point, Series, What};
 use super::{agent::unix_time_of_zero, handle::Handle};
+use crate::signal::within;
 
 /// In the data directory.
 const FOLDER: &str = "past";
@@ -75,14 +75,15 @@ impl Past {
         loop {
             let reports = own.reports().await;
             self.0.series.borrow_mut().see(self.now(), &reports);
-            let is_late = async {
-                Timer::at(self.0.begun + next).await;
-                Some(true)
+            let changed = if let Some(left) = next.checked_sub(self.now()) {
+                within(left, changes.recv()).await
+            } else {
+                None
             };
-            match or(async { changes.recv().await.ok().map(|()| false) }, is_late).await {
-                None => return,
-                Some(false) => drop(Timer::after(COLLECTED_FOR).await),
-                Some(true) => {
+            match changed {
+                Some(Err(_)) => return,
+                Some(Ok(())) => drop(Timer::after(COLLECTED_FOR).await),
+                None => {
                     self.0.series.borrow_mut().end_quarter(self.now());
                     // A board that was asleep has no values for that time.
                     next = self.now() + QUARTER;
@@ -152,11 +153,7 @@ pub(super) fn rename(folder: &Path, names: &BTreeMap<String, String>) {
 impl Told {
     /// Leaves out what a restart of the board only repeats, and all but the last changes.
     fn settle(&mut self) {
-        let repeats = |later: &Change, earlier: &Change| {
-            later.state == earlier.state
-                && (later.is_start() || !later.by.is_empty() && later.by == earlier.by)
-        };
-        self.changes.dedup_by(|later, earlier| repeats(&later.1, &earlier.1));
+        self.changes.dedup_by(|later, earlier| later.1.repeats(&earlier.1));
         let old = self.changes.len().saturating_sub(CHANGES_MAX);
         self.changes.drain(..old);
     }

@@ -8,10 +8,7 @@ use std::{
 };
 
 use super::{CHANGES_MAX, Told};
-use crate::{
-    device::controller::START,
-    device::{Report, UNKNOWN},
-};
+use crate::device::{Report, UNKNOWN, controller::START};
 
 /// An hour of a hundred sensors. A board that never learns the date keeps as much.
 const POINTS_MAX: usize = 400;
@@ -34,8 +31,9 @@ pub struct Change {
 }
 
 impl Change {
-    pub(super) fn is_start(&self) -> bool {
-        self.by == START
+    /// Tells whether this only repeats an earlier change, as it does after a restart.
+    pub(super) fn repeats(&self, earlier: &Change) -> bool {
+        self.state == earlier.state && (self.by == START || !self.by.is_empty() && self.by == earlier.by)
     }
 }
 
@@ -53,94 +51,70 @@ pub(super) struct Point {
     pub(super) what: What,
 }
 
-/// What a device had when it was last looked at.
-enum Known {
-    Sensor(Option<Measured>),
-    /// Its state, with how often it has changed.
-    Other((String, u64, u64)),
-}
-
 #[derive(Default)]
 pub(super) struct Series {
-    known: BTreeMap<String, Known>,
-    /// The oldest first.
-    waiting: VecDeque<(Duration, String, What)>,
+    /// The current quarter of each sensor that has a value.
+    sensors: BTreeMap<String, Measured>,
+    /// The last state of each other device, with its counts of changes and presses.
+    states: BTreeMap<String, (String, u64, u64)>,
+    /// The oldest first. Their times count from the start of this process.
+    waiting: VecDeque<Point>,
 }
 
 impl Series {
     pub(super) fn see(&mut self, now: Duration, reports: &BTreeMap<String, Report>) {
-        self.known.retain(|name, _| reports.contains_key(name));
-        for (name, report) in reports.iter().filter(|(_, report)| !report.line.is_empty()) {
-            if report.kind == "sensor" {
+        let (sensors, states) = (std::mem::take(&mut self.sensors), std::mem::take(&mut self.states));
+        for (name, report) in reports.iter().filter(|(_, report)| !report.device.line.is_empty()) {
+            if report.device.kind == "sensor" {
                 let value = report.state.parse::<f64>().ok().filter(|value| value.is_finite());
-                let before = match self.known.get(name) {
-                    Some(Known::Sensor(before)) => *before,
-                    _ => None,
-                };
-                self.known
-                    .insert(name.clone(), Known::Sensor(value.map(|value| Measured::with(before, value))));
+                self.sensors
+                    .extend(value.map(|value| (name.clone(), Measured::with(sensors.get(name), value))));
                 continue;
             }
-            let seen = (report.state.clone(), report.changes, report.presses);
-            let is_same = matches!(self.known.get(name), Some(Known::Other(before)) if *before == seen);
-            if !is_same {
-                self.known.insert(name.clone(), Known::Other(seen));
+            self.states.insert(name.clone(), (report.state.clone(), report.changes, report.presses));
+            if self.states.get(name) != states.get(name) {
                 let by = if report.state == UNKNOWN { &report.error } else { &report.by };
-                let change = Change { state: report.state.clone(), by: by.clone() };
-                self.add(now, name, What::Changed(change));
+                self.add(now, name, What::Changed(Change { state: report.state.clone(), by: by.clone() }));
             }
         }
     }
 
     fn add(&mut self, now: Duration, device: &str, what: What) {
         // Of a lamp that blinks, nobody reads more than its last changes.
-        let is_own =
-            |(_, name, what): &(Duration, String, What)| name == device && matches!(what, What::Changed(_));
-        if matches!(what, What::Changed(_))
-            && self.waiting.iter().filter(|one| is_own(one)).count() >= CHANGES_MAX
-        {
-            let oldest = self.waiting.iter().position(is_own);
-            oldest.map(|place| self.waiting.remove(place));
+        let is_own = |point: &Point| point.device == device && matches!(point.what, What::Changed(_));
+        if self.waiting.iter().filter(|point| is_own(point)).count() >= CHANGES_MAX {
+            self.waiting.iter().position(is_own).map(|oldest| self.waiting.remove(oldest));
         }
         if self.waiting.len() >= POINTS_MAX {
             self.waiting.pop_front();
         }
-        self.waiting.push_back((now, device.to_owned(), what));
+        self.waiting.push_back(Point { at_s: now.as_secs() as i64, device: device.to_owned(), what });
     }
 
     /// A sensor that could not be read at its end has a gap there.
     pub(super) fn end_quarter(&mut self, now: Duration) {
-        let mut ended = Vec::new();
-        for (name, known) in &mut self.known {
-            if let Known::Sensor(Some(measured)) = known {
-                ended.push((name.clone(), *measured));
-                *measured = Measured::with(None, measured.last);
-            }
-        }
-        for (name, measured) in ended {
+        for (name, measured) in std::mem::take(&mut self.sensors) {
             self.add(now, &name, What::Measured(measured));
+            self.sensors.insert(name, Measured::with(None, measured.last));
         }
     }
 
     /// `zero_s`: the Unix time at which the clock of this process began.
     pub(super) fn take(&mut self, zero_s: i64) -> Vec<Point> {
-        let point =
-            |(at, device, what): (Duration, String, What)| Point { at_s: date(zero_s, at), device, what };
-        self.waiting.drain(..).map(point).collect()
+        self.waiting.drain(..).map(|point| Point { at_s: zero_s + point.at_s, ..point }).collect()
     }
 
-    /// Adds what waits, and what a sensor has now.
+    /// Adds the points that are not written yet.
     pub(super) fn tell(&self, device: &str, zero_s: i64, told: &mut Told) {
-        for (at, _, what) in self.waiting.iter().filter(|(_, name, _)| name == device) {
-            told.add(date(zero_s, *at), what.clone());
-        }
+        let own = self.waiting.iter().filter(|point| point.device == device);
+        own.for_each(|point| told.add(zero_s + point.at_s, point.what.clone()));
     }
 }
 
 impl Measured {
-    fn with(before: Option<Measured>, value: f64) -> Measured {
-        let before = before.unwrap_or(Measured { last: value, low: value, high: value });
-        Measured { last: value, low: before.low.min(value), high: before.high.max(value) }
+    fn with(before: Option<&Measured>, value: f64) -> Measured {
+        let (low, high) = before.map_or((value, value), |before| (before.low, before.high));
+        Measured { last: value, low: low.min(value), high: high.max(value) }
     }
 }
 
@@ -153,10 +127,6 @@ impl Told {
     }
 }
 
-fn date(zero_s: i64, at: Duration) -> i64 {
-    zero_s.saturating_add(i64::try_from(at.as_secs()).unwrap_or(i64::MAX))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -167,7 +137,12 @@ mod tests {
 
     fn report(kind: &str, state: &str, by: &str) -> Report {
         let [kind, state, by, line] = [kind, state, by, "GPIO17"].map(str::to_owned);
-        Report { kind, state, by, line, ..Report::default() }
+        Report {
+            state,
+            by,
+            device: crate::device::Listed { kind, line, ..Default::default() },
+            ..Report::default()
+        }
     }
 
     fn reports<const N: usize>(reports: [(&str, Report); N]) -> BTreeMap<String, Report> {

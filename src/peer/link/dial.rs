@@ -30,7 +30,7 @@ use crate::peer::{
     },
 };
 
-use super::{Greetings, Peer, Shared, backoff::Backoff, lane::Lane, read_greeting, session, write_greeting};
+use super::{Greetings, Peer, Shared, lane::Lane, read_greeting, session, write_greeting};
 
 /// Why an attempt failed.
 pub(in crate::peer) enum Trouble {
@@ -103,7 +103,8 @@ pub(in crate::peer) async fn keep(shared: Rc<Shared>, peer: Rc<Peer>, purpose: P
 
 async fn keep_connecting(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     let lane = peer.lane(purpose);
-    let mut backoff = Backoff::new(shared.limits.redial_max);
+    // A restarted process serves again within moments, so the first pause is short.
+    let mut backoff = crate::types::Backoff::new(Duration::from_millis(50), shared.limits.redial_max);
     let mut said = String::new();
     let mut attempt = 0;
     loop {
@@ -130,11 +131,12 @@ async fn keep_connecting(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
                 peer.note_failure(&url, &trouble);
                 failed(&shared, &peer, lane, &url, &trouble, &mut said);
                 if !matches!(trouble, Trouble::Link(_) | Trouble::Late) {
-                    backoff.hopeless();
+                    backoff.skip_to_longest();
                 }
             }
         }
-        let time = backoff.pause(&mut shared.rng.borrow_mut());
+        // Other boards lost the peer at the same moment, so the pause is randomized.
+        let time = backoff.next_pause().mul_f64(0.5 + shared.rng.borrow_mut().f64() / 2.0);
         if pause(lane, time).await {
             backoff.reset();
         }

@@ -1,6 +1,5 @@
 //! Lasting connections to each peer: dialling, queues, sessions, and what is counted of them.
 
-mod backoff;
 mod connection;
 pub(super) mod dial;
 mod inbox;

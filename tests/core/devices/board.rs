@@ -153,7 +153,7 @@ impl Board {
             is_program: false,
         };
         let output =
-            |output: &Output| Role::Output { rules: output.rules.clone(), is_program: output.is_program };
+            |output: &Output| if output.is_program { Role::Program } else { Role::Output }(output.rules.clone());
         let roles = (self.outputs.iter().map(|(name, one)| (name, output(one))))
             .chain(self.inputs.keys().map(|name| (name, Role::Input(Bias::AsIs))))
             .chain(self.sensors.keys().map(|name| (name, Role::Sensor(sensor.clone()))));

@@ -36,7 +36,7 @@ impl Hall {
     fn new(rules: Rules) -> Hall {
         let is_program = !rules.runs_at_startup;
         let mut hall = Hall::default();
-        hall.add("lamp", Role::Output { rules, is_program });
+        hall.add("lamp", if is_program { Role::Program(rules) } else { Role::Output(rules) });
         hall.add("button", Role::Input(Bias::AsIs));
         hall
     }
@@ -204,7 +204,7 @@ fn a_free_line_keeps_its_direction_and_level_after_a_restart() {
     assert_eq!(hall.calls(), "GPIO5 on, lamp off");
     hall.put("hall/GPIO5/set", "input pull-up");
     hall.start(SavedOutputs::new());
-    assert_eq!((hall.calls(), hall.report("GPIO5").direction), ("lamp off".into(), "input".into()));
+    assert_eq!((hall.calls(), hall.report("GPIO5").device.direction), ("lamp off".into(), "input".into()));
 }
 
 #[test]

@@ -8,11 +8,10 @@ use super::{
     publish::Clock,
     saved::Saved,
     sensor::{Sensor, SensorSpec},
-    timer::Backoff,
 };
 use crate::{
-    device::{Action, Answer, Bias, Level, Listed, Report, Rules, UNKNOWN, direction},
-    types::{Bugs, Bytes, Revision},
+    device::{Action, Answer, Bias, DeviceName, Level, Listed, Report, Rules, UNKNOWN, direction},
+    types::{Backoff, Bugs, Bytes, Revision},
 };
 
 /// The most answers that wait to be published. Each has a client that waits for it.
@@ -32,10 +31,9 @@ pub struct Spec {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Role {
     Input(Bias),
-    Output {
-        rules: Rules,
-        is_program: bool,
-    },
+    Output(Rules),
+    /// An output that a program switches.
+    Program(Rules),
     Sensor(SensorSpec),
     /// A name that a client has used, although there is no such device. Its report holds the error.
     Missing,
@@ -62,9 +60,12 @@ pub(super) enum Urgency {
 }
 
 pub(super) struct Device {
+    pub(super) name: DeviceName,
     pub(super) spec: Spec,
     pub(super) status: Status,
     pub(super) input: Input,
+    /// Between attempts to open the line of an input.
+    pub(super) backoff: Backoff,
     pub(super) output: Option<Output>,
     pub(super) sensor: Option<Sensor>,
     pub(super) mailbox: Mailbox,
@@ -89,17 +90,17 @@ pub(super) struct Status {
     pub(super) fault: Option<String>,
     /// Why the last command failed.
     pub(super) error: Option<String>,
-    /// Why wires are ignored, by input.
-    pub(super) notes: BTreeMap<String, String>,
+    /// Why wires are ignored.
+    pub(super) notes: Vec<String>,
     /// The level that an output does not have yet, and why.
     pub(super) pending: Option<(Level, &'static str)>,
     /// When a budget or rate limit last delayed the device.
     pub(super) throttled_at: Option<Duration>,
 }
 
+#[derive(Default)]
 pub(super) struct Input {
     pub(super) open_at: Option<Duration>,
-    pub(super) backoff: Backoff,
     /// The time of the oldest edge that the cluster does not have.
     pub(super) unpublished_since: Option<Duration>,
     /// See `Report::late`.
@@ -146,29 +147,24 @@ pub(super) struct Outbox {
 }
 
 impl Device {
-    pub(super) fn new(now: Duration, spec: Spec, has_synced: bool, bugs: Bugs) -> Device {
+    pub(super) fn new(now: Duration, name: DeviceName, spec: Spec, has_synced: bool, bugs: Bugs) -> Device {
         let (mut output, mut sensor, mut open_at, mut quiet_until) = (None, None, None, now);
         match &spec.role {
             Role::Input(_) => open_at = Some(now),
-            Role::Output { rules, is_program } => {
-                output = Some(Output::new(now, rules.clone(), *is_program, has_synced, bugs));
-                if *is_program && rules.runs_at_startup {
-                    quiet_until += FIRST_RUN_WAIT;
-                }
+            Role::Output(rules) => output = Some(Output::new(now, rules.clone(), false, has_synced, bugs)),
+            Role::Program(rules) => {
+                output = Some(Output::new(now, rules.clone(), true, has_synced, bugs));
+                quiet_until += FIRST_RUN_WAIT * u32::from(rules.runs_at_startup);
             }
             Role::Sensor(spec) => sensor = Some(Sensor::new(now, spec.clone())),
             Role::Missing => {}
         }
         Device {
+            name,
             spec,
             status: Status::default(),
-            input: Input {
-                open_at,
-                backoff: LINE_RETRY,
-                unpublished_since: None,
-                late_reports: 0,
-                is_played: false,
-            },
+            input: Input { open_at, ..Input::default() },
+            backoff: LINE_RETRY,
             output,
             sensor,
             mailbox: Mailbox::default(),
@@ -214,24 +210,22 @@ impl Device {
     }
 
     /// The hardware cannot be used, so its state is unknown. A program keeps its last confirmed level.
-    pub(super) fn fail(&mut self, board: &str, name: &str, fault: String) {
+    pub(super) fn fail(&mut self, fault: String) {
         if self.status.fault.as_ref() == Some(&fault) {
             return;
         }
-        log::warn!("device {board}/{name}: {fault}");
-        let urgency =
-            if self.status.fault.replace(fault).is_none() { Urgency::Control } else { Urgency::Telemetry };
-        if !matches!(self.spec.role, Role::Output { is_program: true, .. }) {
+        log::warn!("device {}: {fault}", self.name);
+        let is_first = self.status.fault.replace(fault).is_none();
+        if !matches!(self.spec.role, Role::Program(_)) {
             (self.status.level, self.status.measurement, self.status.by) = Default::default();
         }
-        self.changed(urgency);
+        self.changed(if is_first { Urgency::Control } else { Urgency::Telemetry });
     }
 
     /// Shows why a command has failed, unless the reason was only its timing.
     pub(super) fn set_error(&mut self, answer: &Answer) {
-        let error =
-            answer.error().filter(|error| *answer != Answer::Late && ![REPLACED, PULSING].contains(error));
-        self.status.error = error.map(str::to_owned);
+        let is_shown = |error: &&str| *answer != Answer::Late && ![REPLACED, PULSING].contains(error);
+        self.status.error = answer.error().filter(is_shown).map(str::to_owned);
     }
 
     /// Records the result of the command or press in this revision.
@@ -253,42 +247,29 @@ impl Device {
             Role::Sensor(sensor) => ("sensor".to_owned(), sensor.unit.clone()),
             _ => Default::default(),
         };
-        Listed {
-            line: self.spec.line.clone(),
-            direction: direction(self.output.is_some()),
-            kind,
-            unit,
-            dims: self.spec.levels == Levels::Dimmable,
-            momentary: self.output.as_ref().is_some_and(|output| output.rules.pulse.is_some()),
-        }
+        let (line, dims) = (self.spec.line.clone(), self.spec.levels == Levels::Dimmable);
+        let momentary = self.output.as_ref().is_some_and(|output| output.rules.pulse.is_some());
+        Listed { line, direction: direction(self.output.is_some()), kind, unit, dims, momentary }
     }
 
     pub(super) fn report(&self, now: Duration, clock: Clock) -> Report {
         let status = &self.status;
-        let Listed { line, direction, kind, unit, dims, momentary } = self.listed();
         let state = status.measurement.clone().or(status.level.map(|level| level.to_string()));
-        let (wanted, why) =
-            status.pending.map(|(level, why)| (level.to_string(), why.to_owned())).unwrap_or_default();
         Report {
             since: if state.is_some() { clock.utc(status.since) } else { String::new() },
             state: state.unwrap_or_else(|| UNKNOWN.to_owned()),
-            line,
-            direction,
-            kind,
-            unit,
-            dims,
-            momentary,
+            device: self.listed(),
             presses: status.presses,
             late: self.input.late_reports,
             changes: status.changes,
             set: self.mailbox.answered.0.unsigned_abs(),
             answers: self.mailbox.answers.clone(),
-            wanted,
-            why,
+            wanted: status.pending.map(|(level, _)| level.to_string()).unwrap_or_default(),
+            why: status.pending.map_or("", |(_, why)| why).to_owned(),
             by: status.by.clone(),
             cause: self.output.as_ref().map(|output| output.cause().description()).unwrap_or_default(),
             error: status.fault.clone().or_else(|| status.error.clone()).unwrap_or_default(),
-            note: status.notes.values().cloned().collect::<Vec<_>>().join("; "),
+            note: status.notes.join("; "),
             throttled: status.throttled_at.is_some(),
             time: clock.utc(now),
         }

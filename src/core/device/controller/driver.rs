@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::timer::{Backoff, Timer};
-use crate::device::Level;
+use super::timer::Timer;
+use crate::{device::Level, types::Backoff};
 
 /// Opening a line takes a millisecond, and an expander that is plugged back in should work again soon.
 pub(super) const LINE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));

@@ -9,11 +9,11 @@ use super::{
     Controller, SyncState,
     device::{Device, Urgency},
     output::Cause,
-    saved::SavedOutputs,
+    saved::Saved,
     source::{Observation, Source},
 };
 use crate::{
-    device::{DEVICES, DeviceName, Level, Part, Report, Wire, parse_level},
+    device::{Action, BoardList, DeviceName, Level, Part, Report, Wire, parse_level},
     store::RevRecord,
     types::{Bytes, Revision},
 };
@@ -24,45 +24,62 @@ const STRAY_NAMES_MAX: usize = 256;
 /// This board's keys, as the cluster has them.
 #[derive(Default)]
 pub(super) struct Keys {
-    pub(super) rows: BTreeMap<String, BTreeMap<Part, RevRecord>>,
-    /// The parsed values of the `saved` keys.
-    pub(super) saved: SavedOutputs,
+    pub(super) devices: BTreeMap<String, DeviceKeys>,
     pub(super) list: Option<Bytes>,
     /// Wires from this board to other boards: the input's name, and the output.
     feeds: BTreeSet<(String, DeviceName)>,
 }
 
+#[derive(Default)]
+pub(super) struct DeviceKeys {
+    pub(super) rows: BTreeMap<Part, RevRecord>,
+    /// The parsed value of `saved`.
+    pub(super) saved: Option<Saved>,
+}
+
 impl Keys {
-    pub(super) fn get(&self, name: &str, part: &Part) -> Option<&RevRecord> {
-        self.rows.get(name)?.get(part)
+    pub(super) fn of(&self, name: &str) -> &DeviceKeys {
+        static NONE: DeviceKeys = DeviceKeys { rows: BTreeMap::new(), saved: None };
+        self.devices.get(name).unwrap_or(&NONE)
     }
 
+    pub(super) fn feeds_remote_wire(&self, input: &str) -> bool {
+        self.feeds.iter().any(|(name, _)| name == input)
+    }
+}
+
+impl DeviceKeys {
     /// The mod revision of a key, or 0 if it does not exist.
-    pub(super) fn revision(&self, name: &str, part: &Part) -> Revision {
-        self.get(name, part).map_or(Revision(0), |row| row.rev.main)
+    pub(super) fn revision(&self, part: Part) -> Revision {
+        self.rows.get(&part).map_or(Revision(0), |row| row.rev.main)
     }
 
-    pub(super) fn text(&self, name: &str, part: &Part) -> Option<String> {
-        self.get(name, part).map(|row| String::from_utf8_lossy(&row.value).into_owned())
+    pub(super) fn text(&self, part: Part) -> Option<String> {
+        self.rows.get(&part).map(|row| String::from_utf8_lossy(&row.value).into_owned())
     }
 
-    pub(super) fn saved_version(&self, name: &str) -> u64 {
-        self.saved.get(name).map_or(0, |saved| saved.version)
+    pub(super) fn action(&self) -> Option<Action> {
+        Action::parse(&self.text(Part::Set)?).ok()
+    }
+
+    pub(super) fn saved_version(&self) -> u64 {
+        self.saved.as_ref().map_or(0, |saved| saved.version)
     }
 
     /// Tells whether `set` holds a command that the board has not acknowledged. The board writes `reason` with or after `set`.
-    pub(super) fn has_new_command(&self, name: &str) -> bool {
-        self.revision(name, &Part::Set) > self.revision(name, &Part::Reason)
+    pub(super) fn has_new_command(&self) -> bool {
+        self.revision(Part::Set) > self.revision(Part::Reason)
     }
 
-    pub(super) fn is_leased(&self, name: &str, part: &Part) -> bool {
-        self.get(name, part).is_some_and(|row| !row.lease.is_none())
+    /// Tells whether `set` is on a lease.
+    pub(super) fn is_leased(&self) -> bool {
+        self.rows.get(&Part::Set).is_some_and(|row| !row.lease.is_none())
     }
 
     /// The name of the client that wrote `set`.
-    pub(super) fn client(&self, name: &str) -> String {
-        let is_current = self.revision(name, &Part::Asked) == self.revision(name, &Part::Set);
-        self.text(name, &Part::Asked).filter(|_| is_current).unwrap_or_else(|| "a client".to_owned())
+    pub(super) fn client(&self) -> String {
+        let is_current = self.revision(Part::Asked) == self.revision(Part::Set);
+        self.text(Part::Asked).filter(|_| is_current).unwrap_or_else(|| "a client".to_owned())
     }
 }
 
@@ -71,7 +88,7 @@ pub fn is_relevant(board: &str, key: &[u8]) -> bool {
     match DeviceName::of_key(key) {
         Some((_, Part::Wire(input))) if input.board == board => true,
         Some((device, part)) => device.board == board && part != Part::Label,
-        None => key.strip_prefix(DEVICES.as_bytes()) == Some(board.as_bytes()),
+        None => BoardList::board_of(key) == Some(board),
     }
 }
 
@@ -85,7 +102,7 @@ pub fn wired_inputs(board: &str, rows: &[RevRecord]) -> BTreeSet<DeviceName> {
 }
 
 fn observation(row: &RevRecord) -> Option<Observation> {
-    let report: Report = serde_json::from_slice(&row.value).ok().filter(|_| !row.tombstone)?;
+    let report = Report::parse(&row.value).filter(|_| !row.tombstone)?;
     let is_on = Level::parse(&report.state)?.is_on();
     Some(Observation { is_on, presses: report.presses, series: (row.lease.0, report.late) })
 }
@@ -108,22 +125,21 @@ impl Controller {
             }
             _ if device.board != *board => return (part == Part::Info).then_some((device, part)),
             Part::Label => return None,
-            Part::Saved => match serde_json::from_slice(&row.value).ok().filter(|_| !row.tombstone) {
-                Some(saved) => drop(keys.saved.insert(device.name.clone(), saved)),
-                None => drop(keys.saved.remove(&device.name)),
-            },
             _ => {}
         }
-        let is_known = keys.rows.contains_key(&device.name)
+        let is_known = keys.devices.contains_key(&device.name)
             || self.devices.contains_key(&device.name)
             || self.config.list.lines.iter().any(|line| line.name == device.name);
-        if !is_known && keys.rows.len() >= self.devices.len() + STRAY_NAMES_MAX {
+        if !is_known && keys.devices.len() >= self.devices.len() + STRAY_NAMES_MAX {
             return None;
         }
-        let rows = keys.rows.entry(device.name.clone()).or_default();
+        let DeviceKeys { rows, saved } = keys.devices.entry(device.name.clone()).or_default();
+        if part == Part::Saved {
+            *saved = serde_json::from_slice(&row.value).ok().filter(|_| !row.tombstone);
+        }
         _ = if row.tombstone { rows.remove(&part) } else { rows.insert(part.clone(), row.clone()) };
         if rows.is_empty() {
-            keys.rows.remove(&device.name);
+            keys.devices.remove(&device.name);
         }
         Some((device, part))
     }
@@ -131,29 +147,19 @@ impl Controller {
     pub(super) fn load(&mut self, now: Duration, rows: &[RevRecord]) {
         self.keys = Keys::default();
         rows.iter().for_each(|row| drop(self.store(row)));
-        for name in self.devices.keys().cloned().collect::<Vec<_>>() {
-            self.connect_wires(now, &name);
-        }
-    }
-
-    pub(super) fn feeds_remote_wire(&self, input: &str) -> bool {
-        self.keys.feeds.iter().any(|(name, _)| name == input)
+        self.names().iter().for_each(|name| self.connect_wires(now, name));
     }
 
     /// Gives a device the wires that its keys name.
     pub(super) fn connect_wires(&mut self, now: Duration, name: &str) {
         let Some(device) = self.devices.get_mut(name).filter(|_| !self.is_stopping) else { return };
-        let (mut wires, mut notes, mut added) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        for (part, row) in self.keys.rows.get(name).into_iter().flatten() {
+        let (keys, mut wires, mut notes) = (self.keys.of(name), BTreeMap::new(), Vec::new());
+        for (part, row) in &keys.rows {
             let Part::Wire(input) = part else { continue };
-            let wire = Wire::parse(&String::from_utf8_lossy(&row.value));
-            match wire.and_then(|wire| {
-                device.output.as_ref().map(|_| wire).ok_or("this is not an output".to_owned())
-            }) {
-                Ok(wire) => drop(wires.insert(input, (wire, row.rev.main))),
-                Err(error) => drop(
-                    notes.insert(input.to_string(), format!("the wire from {input} is ignored: {error}")),
-                ),
+            match Wire::parse(&String::from_utf8_lossy(&row.value)) {
+                Ok(wire) if device.output.is_some() => drop(wires.insert(input, (wire, row.rev.main))),
+                Ok(_) => notes.push(format!("the wire from {input} is ignored: this is not an output")),
+                Err(error) => notes.push(format!("the wire from {input} is ignored: {error}")),
             }
         }
         if device.status.notes != notes {
@@ -162,28 +168,24 @@ impl Controller {
         }
         let Some(output) = &mut device.output else { return };
         output.sources.retain(|input, source| wires.get(input).is_some_and(|(wire, _)| *wire == source.wire));
+        wires.retain(|input, _| !output.sources.contains_key(*input));
+        let added: Vec<DeviceName> = wires.keys().copied().cloned().collect();
         for (input, (wire, revision)) in wires {
-            output.sources.entry(input.clone()).or_insert_with(|| {
-                added.push(input.clone());
-                let mut source = Source::new(wire);
-                // Just after a start, this board's own store may have lacked the wire.
-                source.value =
-                    device.saved.wires.get(&input.to_string()).copied().filter(|_| !self.link.has_synced);
-                let is_own = |cause: Cause| self.keys.text(name, &Part::Reason) == Some(cause.name());
-                let is_command = self.keys.has_new_command(name)
-                    || ![Cause::Start(None), Cause::Wire(input.clone())].into_iter().any(is_own);
-                source.is_overridden = is_command && revision < self.keys.revision(name, &Part::Set);
-                source
-            });
+            // Just after a start, this board's own store may have lacked the wire.
+            let value = device.saved.wires.get(&input.to_string()).copied().filter(|_| !self.link.has_synced);
+            let own_reasons =
+                [Cause::Start(None), Cause::Wire(input.clone())].map(|cause| Some(cause.name()));
+            let is_command = keys.has_new_command() || !own_reasons.contains(&keys.text(Part::Reason));
+            let is_overridden = is_command && revision < keys.revision(Part::Set);
+            output.sources.insert(input.clone(), Source::new(wire, value, is_overridden));
         }
         for input in added {
-            if input.board != self.config.board {
-                // The report of the input has to be read first.
-                if self.link.sync == SyncState::Done {
-                    self.link.sync = SyncState::Needed;
-                }
-            } else if self.devices.get(&input.name).is_none_or(|device| device.input.open_at != Some(now)) {
+            let is_opening = self.devices.get(&input.name).is_some_and(|one| one.input.open_at == Some(now));
+            if input.board == self.config.board && !is_opening {
                 self.observe_own(now, &input);
+            } else if input.board != self.config.board && self.link.sync == SyncState::Done {
+                // The report of the input has to be read first.
+                self.link.sync = SyncState::Needed;
             }
         }
     }
@@ -204,12 +206,7 @@ impl Controller {
             return;
         }
         let is_late = std::mem::take(&mut self.link.is_late);
-        let played: BTreeMap<String, Revision> = self
-            .keys
-            .rows
-            .keys()
-            .map(|name| (name.clone(), self.keys.revision(name, &Part::Press)))
-            .collect();
+        let before = std::mem::take(&mut self.keys);
         self.load(now, rows);
         if !self.link.has_synced {
             self.finish_startup(now);
@@ -217,28 +214,26 @@ impl Controller {
         // Changes apply in the order in which they were made, so that the latest one wins.
         let mut changes: Vec<&RevRecord> = rows.iter().collect();
         changes.sort_by_key(|row| row.rev);
-        let mut unknown: BTreeSet<DeviceName> = self.remote_inputs().into_iter().collect();
+        let mut unknown = self.remote_inputs();
         for row in changes {
-            match DeviceName::of_key(&row.key) {
-                Some((device, Part::Info)) if unknown.remove(&device) => {
+            let Some((device, part)) = DeviceName::of_key(&row.key) else { continue };
+            let is_new_press = !is_late && before.of(&device.name).revision(Part::Press) != row.rev.main;
+            match part {
+                Part::Info if unknown.remove(&device) => {
                     self.observe(now, &device, observation(row), !is_late)
                 }
-                Some((device, _)) if device.board != self.config.board => {}
-                Some((device, Part::Set)) => self.read_mailbox(now, &device.name, is_late),
-                Some((device, Part::Press))
-                    if !is_late && played.get(&device.name) != Some(&row.rev.main) =>
-                {
-                    self.read_press(now, &device.name)
-                }
+                _ if device.board != self.config.board => {}
+                Part::Set => self.read_mailbox(now, &device.name, is_late),
+                Part::Press if is_new_press => self.read_press(now, &device.name),
                 _ => {}
             }
         }
         unknown.iter().for_each(|input| self.observe(now, input, None, false));
         self.link.sync = SyncState::Done;
         self.retry_writes();
-        for name in self.devices.keys().cloned().collect::<Vec<_>>() {
+        for name in self.names() {
             self.read_mailbox(now, &name, is_late);
-            if self.keys.text(&name, &Part::Press).is_none_or(|text| parse_level(&text) == Ok(Level::OFF)) {
+            if self.keys.of(&name).text(Part::Press).is_none_or(|text| parse_level(&text) == Ok(Level::OFF)) {
                 self.release(&name);
             }
             self.check_report(now, &name);
@@ -257,8 +252,7 @@ impl Controller {
             let name = &device.name;
             match part {
                 _ if device.board != self.config.board => {
-                    let mut outputs = self.devices.values().filter_map(|device| device.output.as_ref());
-                    if outputs.any(|output| output.sources.contains_key(&device)) {
+                    if self.outputs().any(|output| output.sources.contains_key(&device)) {
                         self.observe(now, &device, observation(row), true);
                     }
                     continue;

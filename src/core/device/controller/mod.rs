@@ -34,11 +34,13 @@ mod startup;
 mod switching;
 mod timer;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use self::{
     device::{Device, Urgency},
     keys::Keys,
+    output::Output,
     publish::Publisher,
     saved::Persistence,
     source::Observation,
@@ -50,9 +52,8 @@ pub use self::{
     keys::{is_relevant, wired_inputs},
     saved::{Saved, SavedOutputs},
     sensor::SensorSpec,
-    timer::Backoff,
 };
-use super::{Answer, Bias, BoardList, DeviceName, Level, ListedLine, Report};
+use super::{Answer, Bias, BoardList, DeviceName, Level, ListedLine, Part, Report};
 use crate::{
     store::RevRecord,
     types::{Bugs, LeaseId, TxnRequest},
@@ -140,12 +141,7 @@ enum SyncState {
 
 impl Controller {
     /// Starts at time zero, without a quorum. `rows` come from this board's own store, which may be out of date.
-    pub fn new(
-        config: Config,
-        rows: &[RevRecord],
-        local: SavedOutputs,
-        durable: &SavedOutputs,
-    ) -> Controller {
+    pub fn new(config: Config, rows: &[RevRecord], local: SavedOutputs, durable: &SavedOutputs) -> Self {
         let (since, sync) = (Duration::ZERO, SyncState::Needed);
         let mut controller = Controller {
             devices: BTreeMap::new(),
@@ -172,7 +168,10 @@ impl Controller {
         self.detect_stall(now);
         let mut timer = Timer::new(now);
         self.poll_link(&mut timer);
-        self.poll_inputs(&mut timer);
+        for (name, device) in &mut self.devices {
+            let is_due = device.input.open_at.take_if(|at| timer.is_due(*at)).is_some();
+            self.effects.extend(is_due.then(|| Effect::Open(name.clone())));
+        }
         // Most drivers respond immediately. Their results belong in the same report as the change that caused them.
         if self.effects.is_empty() {
             self.poll_outputs(&mut timer);
@@ -213,9 +212,7 @@ impl Controller {
     fn poll_link(&mut self, timer: &mut Timer) {
         if !self.link.has_quorum && timer.is_due(self.link.since + LATE) {
             self.watch_lost();
-            for input in self.remote_inputs() {
-                self.observe(timer.now, &input, None, false);
-            }
+            self.remote_inputs().iter().for_each(|input| self.observe(timer.now, input, None, false));
         }
         if self.link.has_quorum && self.link.sync == SyncState::Needed {
             self.link.sync = SyncState::Running;
@@ -223,21 +220,18 @@ impl Controller {
         }
     }
 
-    /// Tells whether `keys` is up to date, and the cluster accepts writes.
-    fn is_connected(&self) -> bool {
-        self.link.has_quorum && self.link.sync == SyncState::Done
-    }
-
     /// Adds a device, or replaces the device of this name.
     pub fn add(&mut self, now: Duration, name: &str, spec: Spec) {
-        let mut device = Device::new(now, spec, self.link.has_synced, self.config.bugs);
+        let full_name = DeviceName::new(&self.config.board, name);
+        let mut device = Device::new(now, full_name, spec, self.link.has_synced, self.config.bugs);
         if let Some(previous) = self.devices.remove(name) {
             device.take_over(previous);
         }
+        // A device that is added later continues the versions that the cluster has for its name.
+        device.saved.version = device.saved.version.max(self.keys.of(name).saved_version());
         self.devices.insert(name.to_owned(), device);
         self.is_changed = true;
         self.publisher.list_changed();
-        self.continue_versions(name);
         self.connect_wires(now, name);
     }
 
@@ -246,7 +240,7 @@ impl Controller {
         if self.devices.remove(name).is_some() {
             self.is_changed = true;
             self.publisher.list_changed();
-            self.delete_reports(name);
+            self.delete_keys(name, &[Part::State, Part::Info]);
         }
     }
 
@@ -265,14 +259,6 @@ impl Controller {
         }
     }
 
-    fn poll_inputs(&mut self, timer: &mut Timer) {
-        for (name, device) in &mut self.devices {
-            if device.input.open_at.take_if(|at| timer.is_due(*at)).is_some() {
-                self.effects.push(Effect::Open(name.clone()));
-            }
-        }
-    }
-
     /// The line of an input was opened and has this level, or it could not be opened.
     pub fn opened(&mut self, now: Duration, name: &str, result: Result<bool, String>) {
         let is_on = match result {
@@ -280,7 +266,7 @@ impl Controller {
             Err(error) => return self.lost(now, name, error),
         };
         let Some(device) = self.devices.get_mut(name) else { return };
-        device.input.backoff.reset();
+        device.backoff.reset();
         device.status.presses += u64::from(is_on && device.status.presses == 0);
         device.set_level(now, is_on.into(), "");
         device.changed(Urgency::Control);
@@ -289,7 +275,7 @@ impl Controller {
 
     /// An input has changed `edges` times, and now has this level.
     pub fn input_changed(&mut self, now: Duration, name: &str, is_on: bool, edges: u32) {
-        let urgency = if self.feeds_remote_wire(name) { Urgency::Control } else { Urgency::Telemetry };
+        let urgency = if self.keys.feeds_remote_wire(name) { Urgency::Control } else { Urgency::Telemetry };
         let Some(device) = self.devices.get_mut(name) else { return };
         let status = &mut device.status;
         (status.level, status.since) = (Some(is_on.into()), now);
@@ -304,32 +290,39 @@ impl Controller {
     /// The line of a device is gone, for example with its USB adapter. The controller tries to open it again.
     pub fn lost(&mut self, now: Duration, name: &str, error: String) {
         let Some(device) = self.devices.get_mut(name) else { return };
-        device.fail(&self.config.board, name, error);
+        device.fail(error);
         match &mut device.output {
             Some(output) => output.driver.lose(now),
-            None => device.input.open_at = Some(now + device.input.backoff.next_pause()),
+            None => device.input.open_at = Some(now + device.backoff.next_pause()),
         }
         self.observe_local(now, name, false);
     }
 
     fn observe_local(&mut self, now: Duration, name: &str, is_live: bool) {
         let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else { return };
-        let presses = device.status.presses;
-        let seen =
-            device.status.level.map(|level| Observation { is_on: level.is_on(), presses, series: (0, 0) });
-        self.observe(now, &DeviceName::new(&self.config.board, name), seen, is_live);
+        let (name, level, presses) = (device.name.clone(), device.status.level, device.status.presses);
+        let seen = level.map(|level| Observation { is_on: level.is_on(), presses, series: (0, 0) });
+        self.observe(now, &name, seen, is_live);
     }
 
     /// Passes the state of an input to its wires. `None`: the state is unknown.
     fn observe(&mut self, now: Duration, input: &DeviceName, seen: Option<Observation>, is_live: bool) {
         for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
-            output.observe(now, input, seen, is_live);
+            let change = output.sources.get_mut(input).and_then(|source| source.observe(now, seen, is_live));
+            change.into_iter().for_each(|change| output.obey_wire(now, input, change));
         }
     }
 
-    fn remote_inputs(&self) -> Vec<DeviceName> {
-        let outputs = self.devices.values().filter_map(|device| device.output.as_ref());
-        let inputs = outputs.flat_map(|output| output.sources.keys());
+    fn names(&self) -> Vec<String> {
+        self.devices.keys().cloned().collect()
+    }
+
+    fn outputs(&self) -> impl Iterator<Item = &Output> {
+        self.devices.values().filter_map(|device| device.output.as_ref())
+    }
+
+    fn remote_inputs(&self) -> BTreeSet<DeviceName> {
+        let inputs = self.outputs().flat_map(|output| output.sources.keys());
         inputs.filter(|input| input.board != self.config.board).cloned().collect()
     }
 

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 use super::{
     driver::Driver,
     saved::Saved,
-    source::{Change, Observation, Origin, Source},
+    source::{Change, Origin, Source},
     timer::Timer,
 };
 use crate::{
@@ -31,6 +31,9 @@ const WAITERS_MAX: usize = 16;
 
 pub(super) const REPLACED: &str = "another command replaced it";
 pub(super) const PULSING: &str = "a pulse is already running";
+const NOT_MOMENTARY: &str =
+    "it has no `pulse` in its config. Use `solder gpio set ... on --for 500ms` instead";
+const MOMENTARY: &str = "it is a momentary output. Use `solder gpio pulse` instead";
 
 /// Why an output is to have a level.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,6 +95,12 @@ pub(super) struct Intent {
     pub(super) cause: Cause,
 }
 
+impl Intent {
+    fn level(level: Level, cause: Cause) -> Intent {
+        Intent { action: Action::Level(level), deadline: None, cause }
+    }
+}
+
 #[derive(Clone, Debug)]
 struct Attempt {
     action: Action,
@@ -140,11 +149,7 @@ impl Output {
         Output {
             driver: Driver::new(is_program),
             sources: BTreeMap::new(),
-            intent: Intent {
-                action: Action::Level(rules.initial),
-                deadline: None,
-                cause: Cause::Start(None),
-            },
+            intent: Intent::level(rules.initial, Cause::Start(None)),
             attempt: None,
             pulse_waiters: Vec::new(),
             results: Vec::new(),
@@ -164,8 +169,7 @@ impl Output {
     pub(super) fn restore(&mut self, saved: &Saved, by: Option<String>) {
         let restores = self.rules.restores();
         if restores {
-            let cause = Cause::Start(by.filter(|_| !saved.timed));
-            self.intent = Intent { action: Action::Level(saved.level()), deadline: None, cause };
+            self.intent = Intent::level(saved.level(), Cause::Start(by.filter(|_| !saved.timed)));
         }
         for (input, source) in &mut self.sources {
             let value = match source.wire.trigger {
@@ -183,8 +187,7 @@ impl Output {
     /// The intent and the values of the wires. `seen` and `version` are left for the caller.
     pub(super) fn to_saved(&self) -> Saved {
         let timed = self.has_deadline() && !self.bugs.has(Bug::TimedSavedAsOn);
-        let values =
-            self.sources.iter().filter_map(|(input, source)| Some((input.to_string(), source.value?)));
+        let values = self.sources.iter().filter_map(|(input, wire)| Some((input.to_string(), wire.value?)));
         let level = if timed { Level::OFF } else { self.intent.action.level() };
         Saved { millionths: level.as_millionths(), timed, wires: values.collect(), ..Saved::default() }
     }
@@ -236,11 +239,7 @@ impl Output {
         let answer = if may_act { Answer::Unknown } else { Answer::Failed };
         self.results.extend(attempt.waiters.iter().map(|waiter| (*waiter, answer(reason.to_owned()))));
         if self.bugs.has(Bug::FailedCommandStays) {
-            self.intent = Intent {
-                action: Action::Level(attempt.action.level()),
-                deadline: None,
-                cause: attempt.cause,
-            };
+            self.intent = Intent::level(attempt.action.level(), attempt.cause);
         }
     }
 
@@ -249,16 +248,11 @@ impl Output {
     }
 
     /// Checks a command against the rules, and returns what it means for this output.
-    pub(super) fn interpret(&self, action: Action) -> Result<Action, String> {
+    pub(super) fn interpret(&self, action: Action) -> Result<Action, &'static str> {
         match (action, self.rules.pulse) {
-            (Action::Pulse, None) => {
-                Err("it has no `pulse` in its config. Use `solder gpio set ... on --for 500ms` instead"
-                    .to_owned())
-            }
+            (Action::Pulse, None) => Err(NOT_MOMENTARY),
             (Action::Pulse | Action::Level(Level::ON), Some(_)) => Ok(Action::Pulse),
-            (action, Some(_)) if action.level().is_on() => {
-                Err("it is a momentary output. Use `solder gpio pulse` instead".to_owned())
-            }
+            (action, Some(_)) if action.level().is_on() => Err(MOMENTARY),
             (action, _) => Ok(action),
         }
     }
@@ -288,21 +282,7 @@ impl Output {
         self.wanted().is_on() || self.driver.running.map_or(self.driver.on_since.is_some(), Level::is_on)
     }
 
-    pub(super) fn observe(
-        &mut self,
-        now: Duration,
-        input: &DeviceName,
-        seen: Option<Observation>,
-        is_live: bool,
-    ) {
-        if let Some(change) =
-            self.sources.get_mut(input).and_then(|source| source.observe(now, seen, is_live))
-        {
-            self.obey_wire(now, input, change);
-        }
-    }
-
-    fn obey_wire(&mut self, now: Duration, input: &DeviceName, change: Change) {
+    pub(super) fn obey_wire(&mut self, now: Duration, input: &DeviceName, change: Change) {
         let (is_on, origin) = match change {
             Change::Toggle => (!self.wanted().is_on(), Origin::Live),
             Change::Level(is_on, origin) => (is_on, origin),
@@ -329,12 +309,11 @@ impl Output {
 
     /// Applies the rules that depend on time. The quorum was gained or lost at `since`.
     pub(super) fn poll(&mut self, timer: &mut Timer, has_quorum: bool, since: Duration) {
-        while let Some((input, change)) = self
-            .sources
-            .iter_mut()
-            .find_map(|(input, source)| source.poll(timer).map(|change| (input.clone(), change)))
-        {
-            self.obey_wire(timer.now, &input, change);
+        let now = timer.now;
+        let mut poll_wire =
+            |(input, wire): (&DeviceName, &mut Source)| Some((wire.poll(timer)?, input.clone()));
+        while let Some((change, input)) = self.sources.iter_mut().find_map(&mut poll_wire) {
+            self.obey_wire(now, &input, change);
         }
         self.complete(timer);
         let has_expired = match (self.intent.action, self.intent.deadline) {
@@ -377,6 +356,7 @@ impl Output {
         if self.failsafe == FailsafeState::Starting {
             self.failsafe = FailsafeState::Inactive;
         }
+        self.is_idle &= self.driver.confirmed == Some(self.wanted());
     }
 
     /// Turns a confirmed attempt into the intent, and answers its waiters.
@@ -385,9 +365,8 @@ impl Output {
             self.results.extend(self.pulse_waiters.drain(..).map(|waiter| (waiter, Answer::Done)));
         }
         let is_blocked = self.is_overdue && self.requested().is_on();
-        if let Some(attempt) =
-            self.attempt.take_if(|attempt| !is_blocked && self.driver.has(attempt.action.level()))
-        {
+        let is_confirmed = !is_blocked && self.driver.has(self.requested());
+        if let Some(attempt) = self.attempt.take_if(|_| is_confirmed) {
             let action = match (attempt.action, self.rules.pulse) {
                 (Action::Pulse, Some(length)) => Action::Timed(Level::ON, length),
                 (action, _) => action,
@@ -406,9 +385,8 @@ impl Output {
         if let Some(attempt) = &mut self.attempt
             && timer.is_due(self.commanded_at + EXECUTION_TIMEOUT)
         {
-            let answer =
-                || Answer::Unknown("the command is still waiting for a program or an interlock".to_owned());
-            self.results.extend(attempt.waiters.drain(..).map(|waiter| (waiter, answer())));
+            let answer = Answer::Unknown("the command is still waiting for a program or an interlock".into());
+            self.results.extend(attempt.waiters.drain(..).map(|waiter| (waiter, answer.clone())));
         }
     }
 
@@ -419,7 +397,7 @@ impl Output {
     /// Tells whether the rate limit delays what a wire wants. It never delays the safe level.
     pub(super) fn is_throttled(&self, now: Duration) -> bool {
         let is_limited =
-            self.wanted() != self.rules.safe_level() && self.driver.confirmed != Some(self.wanted());
+            ![Some(self.rules.safe_level()), self.driver.confirmed].contains(&Some(self.wanted()));
         is_limited && matches!(self.cause(), Cause::Wire(_)) && self.wire_ready_at() > now
     }
 
@@ -435,16 +413,14 @@ impl Output {
         }
         let target = if may_switch_on && !self.is_overdue { self.wanted() } else { Level::OFF };
         // After a program has failed, its previous level is repeated only where safety, a wire or a command depends on it.
-        let needs_certainty = !target.is_on()
-            || target == self.rules.safe_level()
-            || !self.sources.is_empty()
-            || self.attempt.is_some();
+        let is_safe = target == self.rules.safe_level();
+        let needs_certainty = is_safe || !target.is_on() || !self.sources.is_empty() || self.has_attempt();
         let is_settled =
             self.driver.confirmed == Some(target) && (self.driver.is_certain || !needs_certainty);
         if is_settled || !self.driver.may_start(target, timer) {
             return None;
         }
-        if target != self.rules.safe_level() && matches!(self.cause(), Cause::Wire(_)) {
+        if !is_safe && matches!(self.cause(), Cause::Wire(_)) {
             self.rested_at = self.rested_at.max(timer.now) + WIRE_INTERVAL;
         }
         self.driver.running = Some(target);
@@ -454,14 +430,11 @@ impl Output {
     /// The driver could not set `level`.
     pub(super) fn drive_failed(&mut self, level: Level, error: &str) {
         let retrying = format!("{error}. Solder keeps trying to switch it {}", self.rules.safe_level());
-        self.results
-            .extend(self.pulse_waiters.drain(..).map(|waiter| (waiter, Answer::Unknown(retrying.clone()))));
-        match self.attempt.as_ref().map(|attempt| attempt.action) {
-            Some(action) if action.level() == level && self.is_safe(action) => self.abandon(&retrying),
-            Some(action) if action.level() == level || action == Action::Pulse || self.is_overdue => {
-                self.abandon(error)
-            }
-            _ => {}
+        let unknown = |waiter| (waiter, Answer::Unknown(retrying.clone()));
+        self.results.extend(self.pulse_waiters.drain(..).map(unknown));
+        let Some(action) = self.attempt.as_ref().map(|attempt| attempt.action) else { return };
+        if action.level() == level || action == Action::Pulse || self.is_overdue {
+            self.abandon(if action.level() == level && self.is_safe(action) { &retrying } else { error });
         }
     }
 
@@ -493,8 +466,7 @@ impl Output {
     /// Tells whether the driver has nothing more to do before the process exits.
     pub(super) fn is_at_rest(&self) -> bool {
         let safe = self.rules.safe_level();
-        let is_done =
-            self.is_idle || self.wanted() != safe || self.driver.has(safe) || self.driver.has_failed(safe);
-        self.driver.running.is_none() && is_done
+        let has_tried = self.driver.has(safe) || self.driver.has_failed(safe);
+        self.driver.running.is_none() && (self.is_idle || self.wanted() != safe || has_tried)
     }
 }

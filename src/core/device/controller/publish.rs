@@ -16,19 +16,16 @@
 use std::time::Duration;
 
 use super::{
-    Controller, Effect, LATE,
+    Controller, Effect, LATE, SyncState,
     budget::Budget,
     device::{Device, Urgency},
-    keys::Keys,
+    keys::DeviceKeys,
     saved::Saved,
-    timer::{Backoff, Timer},
+    timer::Timer,
 };
 use crate::{
-    device::{
-        Action, BoardList, DEVICES, DeviceName, Part, Report,
-        txn::{delete, if_unchanged, put},
-    },
-    types::{Bug, Bytes, Error, KeyRange, LeaseId, TxnOp, TxnRequest},
+    device::{Action, BoardList, DeviceName, Part, Report, txn},
+    types::{Backoff, Bug, Bytes, Error, KeyRange, LeaseId, TxnOp, TxnRequest},
 };
 
 /// The WAL is written in blocks.
@@ -49,6 +46,8 @@ const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 
 /// A device is shown as throttled until nothing has delayed it for this long.
 const THROTTLED_TIME: Duration = Duration::from_secs(30);
+
+const THROTTLED_ADVICE: &str = "devices that report too often wear out SD cards. See --device-report-bytes";
 
 /// These limits keep a transaction below `limits::TXN_OPS_MAX`.
 const DEVICES_MAX: usize = 20;
@@ -132,33 +131,37 @@ impl Device {
     }
 
     /// The text that `set` must get, so that it claims a command or shows the intent.
-    fn next_set(&self, name: &str, keys: &Keys) -> Option<String> {
+    fn next_set(&self, keys: &DeviceKeys) -> Option<String> {
         let output = self.output.as_ref()?;
         if let Some(claim) = &self.mailbox.claim {
             return Some(claim.action.to_string());
         }
         let action = output.intent.action;
-        let is_outdated = match keys.text(name, &Part::Set) {
-            Some(text) => keys.is_leased(name, &Part::Set) || Action::parse(&text) != Ok(action),
+        let is_outdated = match keys.rows.get(&Part::Set) {
+            Some(_) => keys.is_leased() || keys.action() != Some(action),
             None => output.is_decided || action != Action::Level(output.rules.initial),
         };
         (is_outdated && !output.has_attempt()).then(|| action.to_string())
     }
 
     /// Tells whether `reason` must be written to show that the command in `set` has a result.
-    fn must_acknowledge(&self, name: &str, keys: &Keys) -> bool {
-        let is_answered = self.mailbox.answered >= keys.revision(name, &Part::Set);
-        keys.has_new_command(name) && is_answered && !keys.is_leased(name, &Part::Set) && self.exists()
+    fn must_acknowledge(&self, keys: &DeviceKeys) -> bool {
+        let is_answered = self.mailbox.answered >= keys.revision(Part::Set);
+        keys.has_new_command() && is_answered && !keys.is_leased() && self.exists()
+    }
+
+    /// Tells whether `set` or `reason` must be written.
+    fn must_write_command(&self, keys: &DeviceKeys) -> bool {
+        self.next_set(keys).is_some() || self.must_acknowledge(keys)
     }
 
     /// Like `report`, but with what only the cluster needs.
-    fn outgoing_report(&mut self, now: Duration, clock: Clock, published_state: Option<&[u8]>) -> Report {
+    fn outgoing_report(&mut self, now: Duration, clock: Clock, published: Option<&[u8]>) -> Report {
         let is_late = self.input.unpublished_since.is_some_and(|since| now > since + LATE);
         self.input.late_reports += u64::from(is_late);
         let mut report = self.report(now, clock);
         // Watchers must see a short press, even if it ended while the previous report was in transit.
-        let is_missed =
-            self.status.presses > self.outbox.published_presses && published_state == Some(b"off");
+        let is_missed = self.status.presses > self.outbox.published_presses && published == Some(b"off");
         if is_missed && report.state == "off" && !is_late && !report.throttled && self.outbox.sent.is_some() {
             report.state = "on".to_owned();
             self.outbox.due = self.outbox.in_flight;
@@ -210,10 +213,8 @@ impl Controller {
         if error == Error::LeaseNotFound {
             publisher.lease_due = publisher.lease_due.map(|_| now);
         }
-        for name in names {
-            if let Some(outbox) = self.devices.get_mut(name).map(|device| &mut device.outbox) {
-                outbox.due = outbox.due.max(outbox.in_flight.take());
-            }
+        for Device { outbox, .. } in self.devices.values_mut().filter(|one| names.contains(&one.name.name)) {
+            outbox.due = outbox.due.max(outbox.in_flight.take());
         }
     }
 
@@ -222,53 +223,39 @@ impl Controller {
         let publisher = &mut self.publisher;
         (publisher.retry_at, publisher.list_not_before) = Default::default();
         publisher.lease_due = publisher.lease_due.map(|_| Duration::ZERO);
-        for name in self.devices.keys().cloned().collect::<Vec<_>>() {
-            self.report_arrived(&name);
-        }
+        self.names().iter().for_each(|name| self.report_arrived(name));
     }
 
     /// The key `info` has changed, so the write in flight has either succeeded or can no longer succeed.
     pub(super) fn report_arrived(&mut self, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
-        let (outbox, stored) = (&mut device.outbox, self.keys.get(name, &Part::Info));
-        let urgency = outbox.in_flight.take();
-        let Some((report, _)) =
-            outbox.sent.as_ref().filter(|(_, sent)| stored.is_some_and(|row| row.value == *sent))
-        else {
+        let (outbox, stored) = (&mut device.outbox, self.keys.of(name).rows.get(&Part::Info));
+        let (urgency, stored) = (outbox.in_flight.take(), stored.map(|row| &row.value));
+        let Some((report, _)) = outbox.sent.as_ref().filter(|(_, sent)| stored == Some(sent)) else {
             outbox.due = outbox.due.max(urgency);
             return;
         };
         device.mailbox.answers.retain(|revision, _| !report.answers.contains_key(revision));
         outbox.published_presses = report.presses;
-        if report.changes == device.status.changes {
-            device.input.unpublished_since = None;
-        } else if device.input.unpublished_since.is_some() {
-            device.input.unpublished_since = Some(device.status.since);
-        }
+        let has_more = report.changes != device.status.changes && device.input.unpublished_since.is_some();
+        device.input.unpublished_since = has_more.then_some(device.status.since);
     }
 
     /// Schedules a report if the keys of a device are not as they should be.
     pub(super) fn check_report(&mut self, now: Duration, name: &str) {
-        let Some(device) = self.devices.get_mut(name).filter(|device| device.outbox.in_flight.is_none())
-        else {
-            return;
-        };
-        let is_wanted = device.exists()
-            || [Part::Set, Part::Press].iter().any(|part| self.keys.get(name, part).is_some());
-        if !is_wanted && device.outbox.due.is_none() {
+        let (keys, device) = (self.keys.of(name), self.devices.get_mut(name));
+        let Some(device) = device.filter(|device| device.outbox.in_flight.is_none()) else { return };
+        let has_command = keys.rows.contains_key(&Part::Set) || keys.rows.contains_key(&Part::Press);
+        if !device.exists() && !has_command && device.outbox.due.is_none() {
             return self.remove(name);
         }
         let Some((report, sent)) = &device.outbox.sent else { return };
-        let has = |part, value: &[u8]| self.keys.get(name, &part).is_some_and(|row| row.value[..] == *value);
+        let has = |part, value: &[u8]| keys.rows.get(&part).is_some_and(|row| row.value[..] == *value);
         let is_intact = has(Part::Info, sent) && has(Part::State, report.state.as_bytes());
-        let is_unsaved = device.output.is_some() && self.keys.saved_version(name) != device.saved.version;
+        let is_unsaved = device.output.is_some() && keys.saved_version() != device.saved.version;
         if device.mailbox.claim.is_some() {
             device.outbox.due = Some(Urgency::Immediate);
-        } else if device.outbox.due.is_none()
-            && (!is_intact
-                || is_unsaved
-                || device.next_set(name, &self.keys).is_some()
-                || device.must_acknowledge(name, &self.keys))
+        } else if device.outbox.due.is_none() && (!is_intact || is_unsaved || device.must_write_command(keys))
         {
             (device.outbox.due, device.outbox.not_before) = (Some(Urgency::Control), now + REPAIR_PAUSE);
         }
@@ -276,55 +263,42 @@ impl Controller {
 
     /// Deletes the keys of devices that were removed from the config. Their wires stay, because people may connect them elsewhere.
     pub(super) fn delete_removed_devices(&mut self) {
-        let list = self.keys.list.as_ref().and_then(|list| serde_json::from_slice::<BoardList>(list).ok());
+        let list = self.keys.list.as_deref().and_then(BoardList::parse);
         for name in list.and_then(|list| list.devices).unwrap_or_default().into_keys() {
             if !self.devices.contains_key(&name) {
-                self.delete_reports(&name);
+                self.delete_keys(&name, &[Part::State, Part::Info]);
                 self.delete_keys(&name, &[Part::Set, Part::Asked, Part::Reason, Part::Press, Part::Saved]);
             }
         }
     }
 
-    pub(super) fn delete_reports(&mut self, name: &str) {
-        self.delete_keys(name, &[Part::State, Part::Info]);
-    }
-
-    fn delete_keys(&mut self, name: &str, parts: &[Part]) {
-        let keys = parts.iter().filter_map(|part| Some(self.keys.get(name, part)?.key.clone()));
+    pub(super) fn delete_keys(&mut self, name: &str, parts: &[Part]) {
+        let keys = parts.iter().filter_map(|part| Some(self.keys.of(name).rows.get(part)?.key.clone()));
         self.publisher.leftovers.extend(keys);
     }
 
     pub(super) fn poll_publisher(&mut self, timer: &mut Timer) {
-        let publisher = &mut self.publisher;
+        let (publisher, has_devices) = (&mut self.publisher, !self.devices.is_empty());
         if self.link.has_quorum
-            && !self.devices.is_empty()
-            && publisher.lease_due.take_if(|due| timer.is_due(*due)).is_some()
+            && has_devices
+            && publisher.lease_due.take_if(|at| timer.is_due(*at)).is_some()
         {
             self.effects.push(Effect::Lease(publisher.lease));
         }
+        let is_connected = self.link.has_quorum && self.link.sync == SyncState::Done;
         // Without its reports, a board in the list would appear to be offline.
-        let lacks_lease = self.publisher.lease.is_none() && !self.devices.is_empty();
-        if !self.is_connected() || lacks_lease || !timer.is_due(self.publisher.retry_at) {
+        if !is_connected || has_devices && publisher.lease.is_none() || !timer.is_due(publisher.retry_at) {
             return;
         }
         let due = self.due_reports(timer);
-        let mut ops: Vec<TxnOp> =
-            due.iter().filter_map(|(name, _)| self.report_op(timer.now, name)).collect();
+        let mut ops = Vec::from_iter(due.iter().filter_map(|(name, _)| self.report_op(timer.now, name)));
         ops.extend(self.list_op(timer));
         if ops.is_empty() {
             // Deletes get a transaction of their own, because a new device may have the same name.
-            let (count, devices) = (self.publisher.leftovers.len().min(DELETES_MAX), &self.devices);
-            let is_unused = |key: &Bytes| {
-                DeviceName::of_key(key)
-                    .is_some_and(|(device, _)| !devices.get(&device.name).is_some_and(Device::exists))
-            };
-            ops.extend(
-                self.publisher
-                    .leftovers
-                    .drain(..count)
-                    .filter(is_unused)
-                    .map(|key| delete(KeyRange::single(key))),
-            );
+            let exists = |name: DeviceName| self.devices.get(&name.name).is_some_and(Device::exists);
+            let keys = self.publisher.leftovers.drain(..self.publisher.leftovers.len().min(DELETES_MAX));
+            let unused = keys.filter(|key| DeviceName::of_key(key).is_some_and(|(name, _)| !exists(name)));
+            ops.extend(unused.map(KeyRange::single).map(txn::delete));
         }
         if ops.is_empty() {
             return;
@@ -348,8 +322,7 @@ impl Controller {
     /// The devices to report now, each with the class of traffic that pays for it.
     fn due_reports(&mut self, timer: &mut Timer) -> Vec<(String, Urgency)> {
         let (publisher, now, mut due) = (&mut self.publisher, timer.now, Vec::new());
-        for (name, device) in self.devices.iter_mut().filter(|(_, device)| device.outbox.in_flight.is_none())
-        {
+        for (name, device) in self.devices.iter_mut().filter(|(_, one)| one.outbox.in_flight.is_none()) {
             let is_calm = |at: &mut Duration| {
                 timer.is_due(*at + THROTTLED_TIME) && timer.is_due(publisher.reports.available_at(now, name))
             };
@@ -357,29 +330,18 @@ impl Controller {
                 device.changed(Urgency::Telemetry);
             }
             let outbox = &device.outbox;
-            let Some(urgency) =
-                outbox.due.filter(|_| due.len() < DEVICES_MAX && timer.is_due(outbox.quiet_until))
-            else {
-                continue;
-            };
+            let is_ready = |_: &Urgency| due.len() < DEVICES_MAX && timer.is_due(outbox.quiet_until);
+            let Some(urgency) = outbox.due.filter(is_ready) else { continue };
+            let is_shared = self.config.bugs.has(Bug::SharedBudget);
             let payer = match urgency {
-                _ if self.config.bugs.has(Bug::SharedBudget)
-                    && !timer.is_due(publisher.reports.available_at(now, "")) =>
-                {
-                    continue;
-                }
+                _ if is_shared && !timer.is_due(publisher.reports.available_at(now, "")) => continue,
                 Urgency::Immediate => Urgency::Immediate,
                 _ if !timer.is_due(outbox.not_before) => continue,
                 _ if timer.is_due(publisher.reports.available_at(now, name)) => Urgency::Telemetry,
-                Urgency::Control if timer.is_due(publisher.control.available_at(now, name)) => {
-                    Urgency::Control
-                }
+                Urgency::Control if timer.is_due(publisher.control.available_at(now, name)) => urgency,
                 // One more report shows that the device is throttled.
                 _ if device.mark_throttled(now) => {
-                    log::warn!(
-                        "device {}/{name} is throttled: devices that report too often wear out SD cards. See --device-report-bytes",
-                        self.config.board
-                    );
+                    log::warn!("device {} is throttled: {THROTTLED_ADVICE}", device.name);
                     Urgency::Telemetry
                 }
                 _ => continue,
@@ -390,43 +352,38 @@ impl Controller {
     }
 
     fn report_op(&mut self, now: Duration, name: &str) -> Option<TxnOp> {
-        let (device, keys, lease) = (self.devices.get_mut(name)?, &self.keys, self.publisher.lease?);
-        let full_name = DeviceName::new(&self.config.board, name);
-        let write = |part, value: Vec<u8>, lease| put(full_name.key(&part), value, lease);
+        let (device, keys, lease) = (self.devices.get_mut(name)?, self.keys.of(name), self.publisher.lease?);
+        let full_name = device.name.clone();
+        let write = |part, value: Vec<u8>, lease| txn::put(full_name.key(&part), value, lease);
         let if_same = |part, success, failure| {
-            let request = if_unchanged(full_name.key(&part), keys.revision(name, &part), success);
+            let request = txn::if_unchanged(full_name.key(&part), keys.revision(part), success);
             TxnOp::Txn(Box::new(TxnRequest { failure, ..request }))
         };
-        let mut ops = Vec::new();
-        let claim = device.mailbox.claim.as_ref();
+        let (claim, is_unsaved) =
+            (device.mailbox.claim.as_ref(), keys.saved_version() != device.saved.version);
         let saved = |claimed: Option<i64>| {
-            let is_new = device.output.is_some()
-                && (claimed.is_some() || keys.saved_version(name) != device.saved.version);
-            let value =
-                || serde_json::to_vec(&Saved { claimed, ..device.saved.clone() }).expect("texts and numbers");
-            Vec::from_iter(is_new.then(|| write(Part::Saved, value(), LeaseId::NONE)))
+            let is_new = device.output.is_some() && (claimed.is_some() || is_unsaved);
+            let value = is_new.then(|| json(&Saved { claimed, ..device.saved.clone() }));
+            Vec::from_iter(value.map(|value| write(Part::Saved, value, LeaseId::NONE)))
         };
-        let set = device.next_set(name, keys);
-        if set.is_some() || device.must_acknowledge(name, keys) {
+        let mut ops = saved(None);
+        if device.must_write_command(keys) {
             let cause =
-                claim.map(|claim| &claim.cause).or(device.output.as_ref().map(|output| &output.intent.cause));
-            let reason = cause.map_or_else(|| keys.client(name), |cause| cause.name());
+                claim.map(|claim| &claim.cause).or(device.output.as_ref().map(|one| &one.intent.cause));
+            let reason = cause.map_or_else(|| keys.client(), |cause| cause.name());
             let mut success = saved(claim.map(|claim| claim.revision.0));
             success.push(write(Part::Reason, reason.into_bytes(), LeaseId::NONE));
-            success.extend(set.map(|text| write(Part::Set, text.into_bytes(), LeaseId::NONE)));
-            ops.push(if_same(Part::Set, success, saved(None)));
-        } else {
-            ops.extend(saved(None));
+            success.extend(device.next_set(keys).map(|text| write(Part::Set, text.into(), LeaseId::NONE)));
+            ops = vec![if_same(Part::Set, success, ops)];
         }
-        let published =
-            keys.get(name, &Part::State).filter(|row| row.lease == lease).map(|row| &row.value[..]);
+        let published = keys.rows.get(&Part::State).filter(|row| row.lease == lease).map(|row| &*row.value);
         (device.outbox.in_flight, device.outbox.not_before) =
             (device.outbox.due.take(), now + REPORT_INTERVAL);
         let report = device.outgoing_report(now, self.publisher.clock, published);
         if published != Some(report.state.as_bytes()) || self.config.bugs.has(Bug::StateWrittenTwice) {
             ops.push(write(Part::State, report.state.clone().into_bytes(), lease));
         }
-        let info = serde_json::to_vec(&report).expect("texts and numbers");
+        let info = json(&report);
         ops.push(write(Part::Info, info.clone(), lease));
         device.outbox.sent = Some((report, info.into()));
         Some(if_same(Part::Info, ops, Vec::new()))
@@ -440,15 +397,18 @@ impl Controller {
             publisher.list_backoff.reset();
             let devices = self.devices.iter().filter(|(_, device)| device.exists());
             let devices = Some(devices.map(|(name, device)| (name.clone(), device.listed())).collect());
-            let list = BoardList { devices, protocol: BoardList::PROTOCOL, ..self.config.list.clone() };
-            serde_json::to_vec(&list).expect("texts and numbers").into()
+            json(&BoardList { devices, protocol: BoardList::PROTOCOL, ..self.config.list.clone() }).into()
         });
         if self.keys.list.as_ref() == Some(list) || !timer.is_due(publisher.list_not_before) {
             return None;
         }
         publisher.list_not_before = timer.now + publisher.list_backoff.next_pause();
-        Some(put(format!("{DEVICES}{}", self.config.board).into_bytes().into(), list.clone(), LeaseId::NONE))
+        Some(txn::put(BoardList::key(&self.config.board), list.clone(), LeaseId::NONE))
     }
+}
+
+fn json(value: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("texts and numbers")
 }
 
 /// The bytes that an operation adds to the WAL, including a few for its encoding.

@@ -95,10 +95,10 @@ impl Persistence {
     pub(super) fn update(&mut self, now: Duration, device: &mut Device, has_synced: bool) {
         let Some(output) = &device.output else { return };
         let is_first_decision = device.saved_decisions == 0 && output.decisions > 0;
-        let is_decision =
-            std::mem::replace(&mut device.saved_decisions, output.decisions) != output.decisions;
-        let mut saved =
-            Saved { seen: device.mailbox.answered.0, version: device.saved.version, ..output.to_saved() };
+        let is_decision = device.saved_decisions != output.decisions;
+        device.saved_decisions = output.decisions;
+        let (seen, version) = (device.mailbox.answered.0, device.saved.version);
+        let mut saved = Saved { seen, version, ..output.to_saved() };
         if !has_synced {
             // This board's own store may lack a wire.
             saved.wires = device.saved.wires.clone().into_iter().chain(saved.wires).collect();
@@ -138,15 +138,13 @@ impl Controller {
             return;
         }
         let durable = self.next_durable(timer);
-        let is_urgent = self.is_stopping || durable.is_some();
-        if durable.is_none() && !self.persistence.is_dirty
-            || !is_urgent && !timer.is_due(self.persistence.not_before)
-        {
+        let persistence = &mut self.persistence;
+        let is_due = persistence.is_dirty && (self.is_stopping || timer.is_due(persistence.not_before));
+        if durable.is_none() && !is_due {
             return;
         }
         let outputs = self.devices.iter().filter(|(_, device)| device.output.is_some());
         let all = outputs.map(|(name, device)| (name.clone(), device.saved.clone())).collect();
-        let persistence = &mut self.persistence;
         persistence.running = Some(durable.as_ref().map(versions));
         (persistence.is_dirty, persistence.not_before) = (false, timer.now + SAVE_INTERVAL);
         self.effects.push(Effect::Save { all, durable });
@@ -158,15 +156,12 @@ impl Controller {
             return None;
         }
         let is_unshared = |(name, device): &(&String, &Device)| {
-            let shared = self.keys.saved_version(name);
             let was_unshared = !self.link.has_synced && self.persistence.durable.contains_key(*name);
-            device.output.as_ref().is_some_and(|output| output.rules.restores())
-                && (device.saved.version > shared || was_unshared)
+            self.restores(name) && (device.saved.version > self.keys.of(name).saved_version() || was_unshared)
         };
         let unshared = self.devices.iter().filter(is_unshared);
         let is_blinking = unshared.clone().all(|(_, device)| !timer.is_due(device.outbox.quiet_until));
-        let unshared: SavedOutputs =
-            unshared.map(|(name, device)| (name.clone(), device.saved.clone())).collect();
+        let unshared: SavedOutputs = unshared.map(|(name, one)| (name.clone(), one.saved.clone())).collect();
         let persistence = &mut self.persistence;
         let is_required = std::mem::take(&mut persistence.is_required);
         if versions(&unshared) == persistence.durable {

@@ -38,10 +38,6 @@ impl Sensor {
     pub(super) fn new(now: Duration, spec: SensorSpec) -> Sensor {
         Sensor { spec, due: now, reading_since: None, last_success: now, published: None }
     }
-
-    fn lifetime(&self) -> Duration {
-        (STALE_INTERVALS * self.spec.interval).max(self.spec.interval + self.spec.time_limit)
-    }
 }
 
 /// Drops digits that no sensor has, so that numbers that look the same are equal. Zero loses its sign.
@@ -51,19 +47,13 @@ fn rounded(value: f64) -> f64 {
 
 impl Controller {
     pub(super) fn poll_sensors(&mut self, timer: &mut Timer) {
-        for (name, device) in &mut self.devices {
-            let Some(sensor) = device.sensor.as_mut().filter(|_| device.status.fault.is_none()) else {
-                continue;
-            };
-            if timer.is_due(sensor.last_success + sensor.lifetime())
-                && !self.config.bugs.has(Bug::SensorNeverExpires)
-            {
+        for device in self.devices.values_mut().filter(|device| device.status.fault.is_none()) {
+            let Some(sensor) = &mut device.sensor else { continue };
+            let SensorSpec { interval, time_limit, .. } = sensor.spec;
+            let expiry = sensor.last_success + (STALE_INTERVALS * interval).max(interval + time_limit);
+            if timer.is_due(expiry) && !self.config.bugs.has(Bug::SensorNeverExpires) {
                 sensor.published = None;
-                device.fail(
-                    &self.config.board,
-                    name,
-                    "the sensor does not respond. Check its connection".to_owned(),
-                );
+                device.fail("the sensor does not respond. Check its connection".to_owned());
             }
         }
         if !self.is_stopping {
@@ -74,8 +64,7 @@ impl Controller {
 
     /// Starts the reads that are due, the longest overdue first.
     fn start_reads(&mut self, timer: &mut Timer, is_program: bool, reads_max: usize) {
-        let sensors =
-            self.devices.iter_mut().filter_map(|(name, device)| Some((name, device.sensor.as_mut()?)));
+        let sensors = self.devices.iter_mut().filter_map(|(name, one)| Some((name, one.sensor.as_mut()?)));
         let (mut running, mut due) = (0, Vec::new());
         for (name, sensor) in sensors.filter(|(_, sensor)| sensor.spec.is_program == is_program) {
             match sensor.reading_since {
@@ -95,16 +84,12 @@ impl Controller {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(sensor) = &mut device.sensor else { return };
         sensor.reading_since = None;
-        let checked = |value: f64| {
-            Some(rounded(value))
-                .filter(|value| value.is_finite())
-                .ok_or_else(|| format!("its value {value:e} is too large"))
-        };
-        let value = match result.and_then(checked) {
-            Ok(value) => value,
-            Err(error) => {
+        let value = match result {
+            Ok(value) if rounded(value).is_finite() => rounded(value),
+            failed => {
                 sensor.published = None;
-                return device.fail(&self.config.board, name, error);
+                return device
+                    .fail(failed.map_or_else(|error| error, |n| format!("its value {n:e} is too large")));
             }
         };
         sensor.last_success = now;

@@ -31,7 +31,7 @@ pub(super) enum Origin {
     Fallback,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Source {
     pub(super) wire: Wire,
     /// What the wire wanted last. This is saved, so that a change during an outage is noticed. Toggle wires have no value.
@@ -47,44 +47,27 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn new(wire: Wire) -> Source {
-        let (value, last, debounce_until, release_at) = Default::default();
-        Source {
-            wire,
-            value,
-            is_overridden: false,
-            is_frozen: false,
-            last,
-            is_pressed: false,
-            debounce_until,
-            release_at,
-        }
+    pub(super) fn new(wire: Wire, value: Option<bool>, is_overridden: bool) -> Source {
+        Source { wire, value, is_overridden, ..Source::default() }
     }
 
     pub(super) fn is_holding(&self) -> bool {
         matches!(self.wire.trigger, Trigger::Hold(_)) && self.value == Some(true)
     }
 
-    pub(super) fn observe(
-        &mut self,
-        now: Duration,
-        seen: Option<Observation>,
-        is_live: bool,
-    ) -> Option<Change> {
+    pub(super) fn observe(&mut self, now: Duration, seen: Option<Observation>, live: bool) -> Option<Change> {
         if self.is_frozen {
             return None;
         }
         let before = std::mem::replace(&mut self.last, seen);
         let Some(seen) = seen else { return self.fall_back(now) };
         let is_pressed = seen.is_on != self.wire.inverts;
-        let continues =
-            |before: &Observation| is_live && before.series == seen.series && before.presses <= seen.presses;
-        let Some(before) = before.filter(continues) else {
+        let continues = |last: &Observation| last.series == seen.series && last.presses <= seen.presses;
+        let Some(before) = before.filter(|last| live && continues(last)) else {
             return self.update(now, is_pressed, false, Origin::CatchUp);
         };
         // An inverted wire counts releases. The input has been released as often as pressed, unless it is on now.
-        let count =
-            |seen: Observation| seen.presses.saturating_sub(u64::from(self.wire.inverts && seen.is_on));
+        let count = |at: Observation| at.presses.saturating_sub(u64::from(self.wire.inverts && at.is_on));
         let presses = count(seen).saturating_sub(count(before));
         let is_bouncing = self.debounce_until.is_some_and(|until| now < until);
         if is_bouncing || presses == 0 && is_pressed == self.is_pressed {
@@ -128,24 +111,19 @@ impl Source {
         }
     }
 
-    fn update(
-        &mut self,
-        now: Duration,
-        is_pressed: bool,
-        is_new_press: bool,
-        origin: Origin,
-    ) -> Option<Change> {
+    /// `is_new`: there was a new press, which may already have ended.
+    fn update(&mut self, now: Duration, is_pressed: bool, is_new: bool, origin: Origin) -> Option<Change> {
         let was_pressed = std::mem::replace(&mut self.is_pressed, is_pressed);
         match self.wire.trigger {
             Trigger::Toggle => None,
-            Trigger::Follow => self.want(is_pressed, is_pressed && is_new_press, origin),
+            Trigger::Follow => self.want(is_pressed, is_pressed && is_new, origin),
             Trigger::Hold(time) => {
-                if is_pressed || was_pressed || is_new_press {
+                if is_pressed || was_pressed || is_new {
                     self.release_at = (!is_pressed).then(|| now + time);
                 }
                 // A new hold wire must not switch off a light that it has not switched on.
                 self.value.get_or_insert(false);
-                self.want(is_pressed || self.release_at.is_some(), is_new_press, origin)
+                self.want(is_pressed || self.release_at.is_some(), is_new, origin)
             }
         }
     }

@@ -1,13 +1,14 @@
 //! Restores outputs after a restart: first from this board's own store and files, and then from the cluster.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use super::{
     Controller,
+    output::Output,
     saved::{Saved, SavedOutputs},
 };
 use crate::{
-    device::{Action, Bias, BoardList, Level, Part, Report, parse_level},
+    device::{Action, Bias, BoardList, Level, Part, Report},
     store::RevRecord,
     types::Revision,
 };
@@ -18,32 +19,28 @@ impl Controller {
         self.load(Duration::ZERO, rows);
         self.restore_free_lines(Duration::ZERO);
         self.delete_removed_devices();
-        for name in self.devices.keys().cloned().collect::<Vec<_>>() {
-            let set = self.keys.revision(&name, &Part::Set);
-            let (stored, is_known) = self.stored_state(&name);
-            let local = local.remove(&name).map(|local| match local.version {
-                // A file of an older version is newer than the store, unless a later command has arrived.
-                0 if local.seen >= set.0 || !self.keys.has_new_command(&name) => {
-                    Saved { version: self.persistence.next_epoch(stored.version), ..local }
-                }
-                _ => local,
-            });
+        for name in self.names() {
+            let (keys, (stored, is_known)) = (self.keys.of(&name), self.stored_state(&name));
+            let (set, is_new) = (keys.revision(Part::Set).0, keys.has_new_command());
+            let mut local = local.remove(&name);
+            // A file of an older version is newer than the store, unless a later command has arrived.
+            if let Some(local) =
+                local.as_mut().filter(|file| file.version == 0 && (file.seen >= set || !is_new))
+            {
+                local.version = self.persistence.next_epoch(stored.version);
+            }
             let local = local.filter(|local| local.version > stored.version);
             let is_known = is_known || local.is_some();
             let mut saved = local.unwrap_or(stored);
             // A plain level in `set` applies from the first moment. All other commands must be claimed first.
-            let level = self.keys.text(&name, &Part::Set).and_then(|text| parse_level(&text).ok());
-            let is_plain = !self.keys.is_leased(&name, &Part::Set);
-            let restores = self.output(&name).is_some_and(|output| output.rules.restores());
-            if is_plain && self.keys.has_new_command(&name) && set.0 > saved.seen {
-                if let Some(level) = level
-                    .filter(|level| restores && self.devices[&name].interpret(Action::Level(*level)).is_ok())
-                {
-                    saved = Saved { millionths: level.as_millionths(), timed: false, seen: set.0, ..saved };
-                } else if !is_known && self.output(&name).is_some() {
-                    // An older version may have executed it.
-                    saved.seen = set.0;
+            match keys.action().filter(|action| self.devices[&name].interpret(*action).is_ok()) {
+                _ if keys.is_leased() || !is_new || set <= saved.seen => {}
+                Some(Action::Level(level)) if self.restores(&name) => {
+                    saved = Saved { millionths: level.as_millionths(), timed: false, seen: set, ..saved };
                 }
+                // An older version may have executed it.
+                _ if !is_known => saved.seen = set,
+                _ => {}
             }
             self.restore(&name, saved);
             self.skip_startup_run(&name);
@@ -52,44 +49,29 @@ impl Controller {
 
     /// The state of an output according to its keys, and whether that comes from the key `saved`.
     fn stored_state(&self, name: &str) -> (Saved, bool) {
-        let list = self.keys.list.as_ref().and_then(|list| serde_json::from_slice::<BoardList>(list).ok());
+        let (keys, list) = (self.keys.of(name), self.keys.list.as_deref().and_then(BoardList::parse));
         // An older version does not update `saved`.
-        if let Some(saved) =
-            self.keys.saved.get(name).filter(|_| list.is_none_or(|list| list.claims_commands()))
-        {
-            return (Saved { claimed: None, ..saved.clone() }, true);
+        if let Some(saved) = keys.saved.clone().filter(|_| list.is_none_or(|list| list.claims_commands())) {
+            return (Saved { claimed: None, ..saved }, true);
         }
-        let set = self.keys.text(name, &Part::Set).filter(|_| !self.keys.is_leased(name, &Part::Set));
-        let report = || {
-            let report: Report = serde_json::from_slice(&self.keys.get(name, &Part::Info)?.value).ok()?;
-            Level::parse(&report.state).filter(|_| self.keys.get(name, &Part::Set).is_some())
-        };
-        let level = match set.map(|text| Action::parse(&text)) {
-            Some(Ok(Action::Level(level))) => Some(level),
-            Some(Ok(_)) => Some(Level::OFF),
-            _ => report(),
+        let reported = || Level::parse(&Report::parse(&keys.rows.get(&Part::Info)?.value)?.state);
+        let level = match keys.action().filter(|_| !keys.is_leased()) {
+            Some(Action::Level(level)) => Some(level),
+            Some(_) => Some(Level::OFF),
+            None => keys.rows.get(&Part::Set).and_then(|_| reported()),
         };
         let level = level.or(self.output(name).map(|output| output.rules.initial)).unwrap_or_default();
-        let reason = self.keys.text(name, &Part::Reason).filter(|_| !self.keys.has_new_command(name));
+        let reason = keys.text(Part::Reason).filter(|_| !keys.has_new_command());
         let wire = reason.as_deref().and_then(|reason| reason.strip_prefix("wire from "));
         let wires = wire.map(|input| (input.to_owned(), level.is_on())).into_iter().collect();
-        (
-            Saved {
-                millionths: level.as_millionths(),
-                version: self.keys.saved_version(name),
-                wires,
-                ..Saved::default()
-            },
-            false,
-        )
+        let (millionths, version) = (level.as_millionths(), keys.saved_version());
+        (Saved { millionths, version, wires, ..Saved::default() }, false)
     }
 
     fn restore(&mut self, name: &str, saved: Saved) {
-        let is_current = self.keys.text(name, &Part::Set) == Some(saved.level().to_string());
-        let by = match self.keys.has_new_command(name) {
-            true => Some(self.keys.client(name)),
-            false => self.keys.text(name, &Part::Reason),
-        };
+        let keys = self.keys.of(name);
+        let is_current = keys.text(Part::Set) == Some(saved.level().to_string());
+        let by = if keys.has_new_command() { Some(keys.client()) } else { keys.text(Part::Reason) };
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
         output.restore(&saved, by.filter(|_| is_current));
@@ -100,11 +82,9 @@ impl Controller {
     /// Applies `run-at-startup = false`, unless the output must have another level than before the restart.
     fn skip_startup_run(&mut self, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
-        let Some(output) = device.output.as_mut().filter(|output| !output.rules.runs_at_startup) else {
-            return;
-        };
+        let Some(output) = &mut device.output else { return };
         let level = output.wanted();
-        if !device.saved.timed && device.saved.level() == level {
+        if !output.rules.runs_at_startup && !device.saved.timed && device.saved.level() == level {
             (output.is_idle, output.driver.confirmed) = (true, Some(level));
             output.driver.on_since = level.is_on().then_some(Duration::ZERO);
             let by = output.cause().name();
@@ -112,23 +92,14 @@ impl Controller {
         }
     }
 
-    /// A device that is added later continues the versions that the cluster has for its name.
-    pub(super) fn continue_versions(&mut self, name: &str) {
-        if let Some(device) = self.devices.get_mut(name) {
-            device.saved.version = device.saved.version.max(self.keys.saved_version(name));
-        }
-    }
-
     /// Recreates the devices that commands have made of free lines.
     fn restore_free_lines(&mut self, now: Duration) {
-        let names: Vec<String> =
-            self.keys.rows.keys().filter(|name| !self.devices.contains_key(*name)).cloned().collect();
-        for name in names {
-            let text = self.keys.text(&name, &Part::Set).unwrap_or_default();
-            let bias = Bias::of_command(&text);
-            let is_output = Action::parse(&text).is_ok() && !self.keys.is_leased(&name, &Part::Set);
-            let was_output = self.keys.is_leased(&name, &Part::Set) && self.keys.saved.contains_key(&name);
-            if bias.is_some() || is_output || was_output {
+        let names = self.keys.devices.keys().filter(|name| !self.devices.contains_key(*name));
+        for name in names.cloned().collect::<Vec<_>>() {
+            let keys = self.keys.of(&name);
+            let bias = Bias::of_command(&keys.text(Part::Set).unwrap_or_default());
+            if bias.is_some() || if keys.is_leased() { keys.saved.is_some() } else { keys.action().is_some() }
+            {
                 // The config may no longer allow it.
                 _ = self.use_free_line(now, &name, bias);
             }
@@ -137,34 +108,26 @@ impl Controller {
 
     /// The cluster may have a newer state than this board's own store had. It applies unless the board has decided since.
     pub(super) fn finish_startup(&mut self, now: Duration) {
-        let known: BTreeSet<String> = self.devices.keys().cloned().collect();
+        let known = self.names();
         self.restore_free_lines(now);
         self.link.has_synced = true;
-        for name in self.devices.keys().cloned().collect::<Vec<_>>() {
+        for name in self.names() {
             let (device, (stored, is_saved)) = (&self.devices[&name], self.stored_state(&name));
             let Some(output) = &device.output else { continue };
             let is_newer = match is_saved {
                 true => stored.version > device.saved.version,
-                false => stored.version == device.saved.version && !self.keys.has_new_command(&name),
+                false => stored.version == device.saved.version && !self.keys.of(&name).has_new_command(),
             };
-            let (inputs, version) = (
-                output.sources.keys().cloned().collect::<Vec<_>>(),
-                device.saved.version.max(stored.version),
-            );
+            let own_inputs = output.sources.keys().filter(|input| input.board == self.config.board);
+            let own_inputs: Vec<_> = own_inputs.cloned().collect();
+            let version = device.saved.version.max(stored.version);
             if !known.contains(&name) || is_newer && !output.is_decided && !output.has_attempt() {
                 self.restore(&name, stored);
             }
-            for input in
-                inputs.iter().filter(|input| input.board == self.config.board).cloned().collect::<Vec<_>>()
-            {
-                self.observe_own(now, &input);
-            }
+            own_inputs.iter().for_each(|input| self.observe_own(now, input));
             let Some(device) = self.devices.get_mut(&name) else { continue };
             device.saved.version = version.saturating_add(1);
-            if let Some(output) = &mut device.output {
-                output.end_startup();
-                output.is_idle &= output.driver.confirmed == Some(output.wanted());
-            }
+            device.output.iter_mut().for_each(Output::end_startup);
         }
     }
 }

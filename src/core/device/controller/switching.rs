@@ -44,7 +44,7 @@ impl Device {
         if self.spec.levels == Levels::OnOff && level != level.is_on().into() {
             return Err(format!("it can only be on or off, not {level}"));
         }
-        output.interpret(action)
+        Ok(output.interpret(action)?)
     }
 }
 
@@ -58,42 +58,32 @@ impl Controller {
         by: &str,
         id: u64,
     ) -> Result<(), String> {
-        if self.devices.get(name).is_none_or(|device| device.output.is_none()) {
-            self.use_free_line(now, name, None)?;
-        }
-        let is_on = self.devices[name].output.as_ref().is_some_and(|output| output.wanted().is_on());
-        let action = action.unwrap_or(Action::Level((!is_on).into()));
-        self.start_local(now, name, action, by, Some(Waiter::Local(id)), Duration::ZERO)
+        let is_on = self.output(name).is_some_and(|output| output.wanted().is_on());
+        let action = self.prepare_local(now, name, action.unwrap_or(Action::Level((!is_on).into())), now)?;
+        self.start(now, name, action, Cause::Command(by.to_owned(), None), Some(Waiter::Local(id)))
     }
 
     /// Sets a level for a pigpio client, which does not wait for the result.
     pub fn write_pin(&mut self, now: Duration, name: &str, level: Level) -> Result<(), String> {
-        self.start_local(
-            now,
-            name,
-            Action::Level(level),
-            "a program, by pigpio's protocol",
-            None,
-            BLINK_QUIET,
-        )
+        let action = self.prepare_local(now, name, Action::Level(level), now + BLINK_QUIET)?;
+        self.start(now, name, action, Cause::Command("a program, by pigpio's protocol".into(), None), None)
     }
 
-    fn start_local(
+    /// Interprets a local command, and holds back the device's reports until `until`.
+    fn prepare_local(
         &mut self,
         now: Duration,
         name: &str,
         action: Action,
-        by: &str,
-        waiter: Option<Waiter>,
-        quiet: Duration,
-    ) -> Result<(), String> {
-        let device = self.devices.get_mut(name).ok_or("this board has no such device")?;
-        let action = device.interpret(action)?;
-        device.outbox.quiet_until = now + quiet;
+        until: Duration,
+    ) -> Result<Action, String> {
+        let action = self.interpret(now, name, action)?;
+        let device = self.devices.get_mut(name).expect("it has accepted the command");
+        device.outbox.quiet_until = until;
         if device.status.error.take().is_some() {
             device.changed(Urgency::Control);
         }
-        self.start(now, name, action, Cause::Command(by.to_owned(), None), waiter)
+        Ok(action)
     }
 
     /// Starts a command that `interpret` has accepted.
@@ -125,17 +115,17 @@ impl Controller {
         self.devices.get(name)?.output.as_ref()
     }
 
+    pub(super) fn restores(&self, name: &str) -> bool {
+        self.output(name).is_some_and(|output| output.rules.restores())
+    }
+
     /// Visits the other outputs in the interlock group of this one.
-    fn for_interlocked(&mut self, name: &str, mut visit: impl FnMut(&mut Output)) {
-        let Some(interlock) = self.output(name).and_then(|output| output.rules.interlock.clone()) else {
-            return;
-        };
-        let others = self.devices.iter_mut().filter(|(other, _)| *other != name);
-        for other in others.filter_map(|(_, device)| device.output.as_mut()) {
-            if other.rules.interlock.as_ref().is_some_and(|theirs| theirs.group == interlock.group) {
-                visit(other);
-            }
-        }
+    fn for_interlocked(&mut self, name: &str, visit: impl FnMut(&mut Output)) {
+        let group = |output: &Output| Some(output.rules.interlock.as_ref()?.group.clone());
+        let Some(own) = self.output(name).and_then(group) else { return };
+        let others = self.devices.values_mut().filter(|device| device.name.name != name);
+        let others = others.filter_map(|device| device.output.as_mut());
+        others.filter(|other| group(other).as_ref() == Some(&own)).for_each(visit);
     }
 
     pub(super) fn poll_outputs(&mut self, timer: &mut Timer) {
@@ -155,38 +145,29 @@ impl Controller {
         interlocked.retain(|(_, name)| self.clear_interlock(timer, name));
         for (name, device) in &mut self.devices {
             // A free line is not opened while its first command is being claimed, so that it starts with the right level.
-            let is_waiting = device.mailbox.claim.is_some()
-                && device.status.level.is_none()
-                && !self.config.devices.contains_key(name);
+            let is_unopened = device.status.level.is_none() && !self.config.devices.contains_key(name);
+            let is_waiting = is_unopened && device.mailbox.claim.is_some();
             let Some(output) = device.output.as_mut().filter(|_| !is_waiting) else { continue };
-            let may_switch_on =
-                output.rules.interlock.is_none() || interlocked.iter().any(|(_, free)| free == name);
-            if let Some(level) = output.next_drive(timer, may_switch_on) {
-                if !matches!(
-                    output.cause(),
-                    Cause::Start(_) | Cause::Command(..) | Cause::Wire(_) | Cause::Deadline
-                ) {
-                    log::info!(
-                        "device {}/{name}: switching {level}: {}",
-                        self.config.board,
-                        output.cause().description()
-                    );
-                }
-                if output.driver.is_program {
-                    device.outbox.not_before = timer.now + PROGRAM_QUIET;
-                }
-                self.effects.push(Effect::Drive(name.clone(), level));
+            let is_clear = output.rules.interlock.is_none() || interlocked.iter().any(|(_, one)| one == name);
+            let Some(level) = output.next_drive(timer, is_clear) else { continue };
+            if matches!(
+                output.cause(),
+                Cause::LongestOn | Cause::Interlock(_) | Cause::Failsafe | Cause::Shutdown
+            ) {
+                log::info!("device {}: switching {level}: {}", device.name, output.cause().description());
             }
+            if output.driver.is_program {
+                device.outbox.not_before = timer.now + PROGRAM_QUIET;
+            }
+            self.effects.push(Effect::Drive(name.clone(), level));
         }
     }
 
     /// Switches off the other outputs of the group. Returns whether all are confirmed off, and the pause has passed.
     fn clear_interlock(&mut self, timer: &mut Timer, name: &str) -> bool {
         let output = self.output(name).filter(|output| output.wanted().is_on());
-        let Some(pause) = output.and_then(|output| Some(output.rules.interlock.as_ref()?.pause)) else {
-            return false;
-        };
-        let mut is_clear = true;
+        let Some(interlock) = output.and_then(|output| output.rules.interlock.as_ref()) else { return false };
+        let (pause, mut is_clear) = (interlock.pause, true);
         self.for_interlocked(name, |other| {
             if other.requested().is_on() {
                 other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
@@ -211,7 +192,7 @@ impl Controller {
         };
         output.drive_failed(level, &error);
         let reason = format!("its interlock keeps it off, because {name} could not be switched off: {error}");
-        device.fail(&self.config.board, name, error);
+        device.fail(error);
         if !level.is_on() {
             // An output that came on whenever the other one recovers would surprise people.
             self.for_interlocked(name, |other| {
@@ -232,8 +213,8 @@ impl Controller {
             if let Some(Waiter::Remote(revision)) = output.pulse_waiters.first()
                 && *revision > device.mailbox.answered
             {
-                (device.mailbox.answered, device.status.error, device.outbox.due) =
-                    (*revision, None, Some(Urgency::Immediate));
+                (device.mailbox.answered, device.status.error) = (*revision, None);
+                device.outbox.due = Some(Urgency::Immediate);
             }
             let is_throttled = output.is_throttled(timer.now);
             let pending = pending(output, is_throttled);
@@ -243,14 +224,13 @@ impl Controller {
             if is_throttled {
                 device.mark_throttled(timer.now);
             }
-            let local = results.into_iter().filter_map(|(waiter, answer)| match waiter {
-                Waiter::Local(id) => Some((id, answer)),
-                Waiter::Remote(revision) => {
-                    device.answer(revision, answer);
-                    None
+            let mut local = Vec::new();
+            for (waiter, answer) in results {
+                match waiter {
+                    Waiter::Local(id) => local.push((id, answer)),
+                    Waiter::Remote(revision) => device.answer(revision, answer),
                 }
-            });
-            let local: Vec<(u64, Answer)> = local.collect();
+            }
             self.persistence.update(timer.now, device, self.link.has_synced);
             for (id, answer) in local {
                 let state = device.status.level.map(|level| level.to_string()).unwrap_or_default();
@@ -265,13 +245,11 @@ impl Controller {
             }
         }
         for unsaved in std::mem::take(&mut self.unsaved) {
+            let (id, state) = (unsaved.id, unsaved.state.clone());
             match self.durability(timer, &unsaved) {
-                Some((answer, is_shared)) => self.effects.push(Effect::Reply {
-                    id: unsaved.id,
-                    answer,
-                    state: unsaved.state,
-                    is_shared,
-                }),
+                Some((answer, is_shared)) => {
+                    self.effects.push(Effect::Reply { id, answer, state, is_shared })
+                }
                 None => self.unsaved.push(unsaved),
             }
         }
@@ -279,20 +257,18 @@ impl Controller {
 
     /// Returns the answer, and whether the cluster has the command. `None`: it would not survive a power cut yet.
     fn durability(&mut self, timer: &mut Timer, unsaved: &Unsaved) -> Option<(Answer, bool)> {
-        if self.keys.saved_version(&unsaved.name) >= unsaved.version && self.link.has_synced {
+        if self.keys.of(&unsaved.name).saved_version() >= unsaved.version && self.link.has_synced {
             return Some((Answer::Done, true));
         }
         if self.link.has_quorum && !self.is_stopping && !timer.is_due(unsaved.since + SHARE_TIMEOUT) {
             return None;
         }
-        let restores = self.output(&unsaved.name).is_some_and(|output| output.rules.restores());
-        if !restores || self.persistence.require(&unsaved.name, unsaved.version) {
+        if !self.restores(&unsaved.name) || self.persistence.require(&unsaved.name, unsaved.version) {
             return Some((Answer::Done, false));
         }
-        let error =
-            || format!("it is {}, but that could not be saved and may be lost in a power cut", unsaved.state);
+        let error = format!("it is {}, but that was not saved and may be lost in a power cut", unsaved.state);
         let has_failed = self.persistence.failed_at >= Some(unsaved.since);
-        (has_failed || timer.is_due(unsaved.since + SAVE_TIMEOUT)).then(|| (Answer::Unknown(error()), false))
+        (has_failed || timer.is_due(unsaved.since + SAVE_TIMEOUT)).then_some((Answer::Unknown(error), false))
     }
 
     /// Prepares for the end of the process. Call `poll` as usual until [`Controller::has_stopped`].
@@ -309,8 +285,7 @@ impl Controller {
 
     /// Tells whether all outputs that need it are safe or have failed, and whether their state is saved.
     pub fn has_stopped(&self) -> bool {
-        let mut outputs = self.devices.values().filter_map(|device| device.output.as_ref());
-        self.is_stopping && outputs.all(Output::is_at_rest) && !self.persistence.is_busy()
+        self.is_stopping && self.outputs().all(Output::is_at_rest) && !self.persistence.is_busy()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Deadlines and retries.
+//! Deadlines.
 
 use std::time::Duration;
 
@@ -22,28 +22,5 @@ impl Timer {
 
     pub(super) fn next(&self) -> Option<Duration> {
         self.next
-    }
-}
-
-/// A pause between retries that doubles up to a limit.
-#[derive(Clone, Copy, Debug)]
-pub struct Backoff {
-    first: Duration,
-    longest: Duration,
-    pause: Duration,
-}
-
-impl Backoff {
-    pub const fn new(first: Duration, longest: Duration) -> Backoff {
-        Backoff { first, longest, pause: Duration::ZERO }
-    }
-
-    pub fn next_pause(&mut self) -> Duration {
-        self.pause = (2 * self.pause).clamp(self.first, self.longest);
-        self.pause
-    }
-
-    pub fn reset(&mut self) {
-        self.pause = Duration::ZERO;
     }
 }
