@@ -158,7 +158,9 @@ impl View {
                 let press = |text| Outgoing { device, text, by, delivery: Delivery::Press };
                 self.send(&press("on")).await?;
                 Timer::after(*held).await;
-                return self.send(&press("off")).await;
+                // A client would repeat the whole press after an error of the cluster.
+                let stuck = |_| Failure::unknown("the input was pressed, but its release was not confirmed");
+                return self.send(&press("off")).await.map_err(stuck);
             }
             _ if house.boards().next().is_none() && !is_member() => {
                 return rejected(&format!("this cluster has no board {board}"));

@@ -41,7 +41,7 @@ const MISSING: &str = "is not there: check that the sensor is connected, or that
 const EMPTY: &str = "is empty: its program should write another file, and rename that to this name";
 const CHECKSUM: &str = "has a wrong checksum: check the cable and the pull-up resistor of the 1-Wire bus";
 const GROUNDED: &str = "has only zeros: the data line of the 1-Wire bus is connected to ground";
-const RESET: &str = "says 85 °C, as a 1-Wire thermometer does after losing its power: check its supply";
+const RESET: &str = "says 85 °C, as a 1-Wire thermometer does that has just lost its power: check its supply";
 
 impl Source {
     /// Returns the number before scaling. `last` is the previous one.
