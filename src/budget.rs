@@ -39,13 +39,30 @@ impl Budget {
     pub(crate) async fn share(self: &Rc<Budget>, bytes: usize) -> Share {
         let mut place = Place { budget: self, ticket: None };
         poll_fn(|context| place.poll(bytes, context)).await;
-        self.used.set(self.used.get() + bytes);
-        drop(place);
+        self.grant(bytes)
+    }
+
+    fn grant(self: &Rc<Budget>, bytes: usize) -> Share {
+        self.used.set(self.used() + bytes);
         Share { budget: self.clone(), bytes }
     }
 
+    /// Returns a share only if that needs no waiting.
+    pub(crate) fn try_share(self: &Rc<Budget>, bytes: usize) -> Option<Share> {
+        (self.has_room(bytes) && !self.is_wanted()).then(|| self.grant(bytes))
+    }
+
+    #[cfg(feature = "grpc")]
+    pub(crate) fn capacity(&self) -> usize {
+        self.bytes_max
+    }
+
+    pub(crate) fn used(&self) -> usize {
+        self.used.get()
+    }
+
     /// Some task waits for a share.
-    fn is_wanted(&self) -> bool {
+    pub(crate) fn is_wanted(&self) -> bool {
         !self.waiting.borrow().is_empty()
     }
 
@@ -70,12 +87,18 @@ impl Share {
     pub(crate) fn is_wanted(&self) -> bool {
         self.budget.is_wanted()
     }
+
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        let freed = self.bytes.saturating_sub(bytes);
+        self.bytes -= freed;
+        self.budget.used.set(self.budget.used() - freed);
+        self.budget.wake_first();
+    }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.budget.used.set(self.budget.used.get() - self.bytes);
-        self.budget.wake_first();
+        self.shrink_to(0);
     }
 }
 

@@ -21,14 +21,14 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
     let content_type = stream.requester().header("content-type").unwrap_or_default();
     if stream.method() != "POST" || !content_type.starts_with(b"application/grpc") {
         stream.start(status::UNSUPPORTED, &[("content-type", "text/plain; charset=utf-8")])?;
-        stream.send(NOT_GRPC.to_vec()).await?;
+        stream.send(NOT_GRPC.into()).await?;
         return stream.finish(&[]);
     }
     let found = calls::find_method(stream.path()).filter(|_| !api.options.discovery.alone);
     let unknown = || Refusal::told(Code::Unimplemented, format!("unknown method {}", stream.path()));
     let row = found.ok_or_else(unknown);
     let mut grpc = Grpc::new(stream, api.options.message_bytes_max());
-    let row = match row {
+    let row = match row.and_then(|row| grpc.check_limits(row.may_last_long()).map(|()| row)) {
         Ok(row) => row,
         Err(refusal) => return grpc.end(Err(&refusal)),
     };

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     rpc::{self, Call, Failure, Kind, Message, Target, Value},
-    types::{AuthError, explained},
+    types::{AuthError, Error, explained},
 };
 
 #[derive(Clone, Debug)]
@@ -172,8 +172,12 @@ impl Client {
     /// sent again only after such a refusal.
     pub async fn page_of_led(&self, method: &str, path: &str, time: Duration) -> Result<String, ClientError> {
         let goes_on = |error: &ClientError| match error {
-            ClientError::Refused { code: ClientError::UNAVAILABLE, .. } => true,
-            error => method == "GET" && error.is_transient(),
+            _ if method == "GET" => error.is_transient(),
+            // A timeout has the same code, but the request may have taken effect.
+            ClientError::Refused { code: ClientError::UNAVAILABLE, message } => {
+                !message.starts_with(&Error::Timeout.to_string())
+            }
+            _ => false,
         };
         self.page_in_turn(method, path, time, goes_on).await
     }

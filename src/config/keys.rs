@@ -122,8 +122,9 @@ pub(super) const KEYS: &[Key] = table! {
         Clients "cert-file" "FILE" = "":
             "Certificate for https client URLs, with that of its CA behind it; default: boards that joined by a URL make their own";
         Clients "key-file" "FILE" = "": "The certificate's key";
-        Clients "trusted-ca-file" "FILE" = "": "Certificate of the CA whose clients need no other credential, with --client-cert-auth";
-        Clients "client-cert-auth" "BOOL" = "false", switch(): "Clients of https must show a certificate of --trusted-ca-file";
+        Clients "trusted-ca-file" "FILE" = "": "Certificate of a CA. Clients with a certificate that it has signed need no access token";
+        Clients "client-cert-auth" "BOOL" = "false", switch(): "Require a certificate of --trusted-ca-file from every HTTPS client";
+        Clients "tls-min-version" "VERSION" = "TLS1.2": "Oldest TLS version for clients: TLS1.2 or TLS1.3. Peers always use TLS 1.3";
         Member "listen-metrics-urls" "URLS" = "": "More addresses for /metrics and /health alone";
         Cluster "listen-peer-urls" "URLS" = "http://127.0.0.1:2380": "Addresses on which peers are served";
         Cluster "initial-advertise-peer-urls" "URLS" = "http://localhost:2380": "Peer URLs to publish to the other members";
@@ -238,7 +239,6 @@ pub(super) const KEYS: &[Key] = table! {
             "peer-client-cert-file" "peer-client-key-file" "peer-cert-allowed-cn" "peer-cert-allowed-hostname";
         refused(&["false"], NO_TLS) => switch "peer-auto-tls";
         refused(&[""], NO_TLS) => "peer-crl-file" "cipher-suites";
-        refused(&["", "TLS1.2"], NO_TLS) => "tls-min-version";
         refused(&[""], NO_TLS) => "tls-max-version";
         refused(&["", "off"], NO_PROXY) => "proxy";
         refused(&["false"], NO_V2) => switch "enable-v2";

@@ -21,6 +21,7 @@ use crate::{
     logging,
     member::{AutoCompaction, Autopilot, Reach},
     peer::TlsFiles,
+    tls::Policy,
     types::limits,
     wal,
 };
@@ -62,7 +63,7 @@ pub(super) fn settings(written: &Written, surroundings: &Surroundings) -> Result
     }
     let client_urls = reading.urls("listen-client-urls")?;
     let listen_client = addresses(reading, "listen-client-urls", &client_urls)?;
-    let client_tls = client_tls(reading)?;
+    let (client_tls, tls_policy) = client_tls(reading)?;
     if listen_client.is_empty() {
         return Err(reading.error("listen-client-urls", "no URL: clients could not be served"));
     }
@@ -99,6 +100,7 @@ pub(super) fn settings(written: &Written, surroundings: &Surroundings) -> Result
         listen_client,
         https_only,
         client_tls,
+        tls_policy,
         listen_peer,
         listen_metrics,
         advertise_client_urls,
@@ -456,12 +458,21 @@ fn peer_tls(reading: &mut Reading<'_>) -> Result<Option<TlsFiles>, String> {
 }
 
 /// Needs the certificate and its key, or neither. `None`: boards that joined by a URL make their own.
-fn client_tls(reading: &mut Reading<'_>) -> Result<Option<ClientTls>, String> {
+fn client_tls(reading: &mut Reading<'_>) -> Result<(Option<ClientTls>, Policy), String> {
     let wanted = reading.switch("client-cert-auth")?;
     let (cert, key) = (reading.file("cert-file")?, reading.file("key-file")?);
     let trusted_ca = reading.file("trusted-ca-file")?;
     let missing = |what: &str| Err(format!("--{what} is missing"));
-    match (cert, key) {
+    let requires_tls13 = reading.parse("tls-min-version", |text| match &*text.to_ascii_uppercase() {
+        "" | "TLS1.2" | "1.2" => Ok(false),
+        "TLS1.3" | "1.3" => Ok(true),
+        _ => Err(format!("{text:?} is not supported: write TLS1.2 or TLS1.3")),
+    })?;
+    reading.note("tls-min-version", if requires_tls13 { "TLS1.3" } else { "TLS1.2" });
+    if cert.is_none() && trusted_ca.is_some() {
+        reading.warnings.push("--trusted-ca-file is ignored without --cert-file and --key-file".to_owned());
+    }
+    let files = match (cert, key) {
         (None, None) if wanted => missing("cert-file, which --client-cert-auth needs,"),
         (None, None) => Ok(None),
         (None, Some(_)) => missing("cert-file, to which --key-file belongs,"),
@@ -469,10 +480,9 @@ fn client_tls(reading: &mut Reading<'_>) -> Result<Option<ClientTls>, String> {
         (Some(_), Some(_)) if wanted && trusted_ca.is_none() => {
             missing("trusted-ca-file, whose clients --client-cert-auth admits,")
         }
-        (Some(cert), Some(key)) => {
-            Ok(Some(ClientTls { cert, key, trusted_ca: trusted_ca.filter(|_| wanted) }))
-        }
-    }
+        (Some(cert), Some(key)) => Ok(Some(ClientTls { cert, key, trusted_ca })),
+    };
+    Ok((files?, Policy { requires_certificate: wanted, requires_tls13 }))
 }
 
 fn intervals(reading: &mut Reading<'_>) -> Result<(Duration, Duration), String> {

@@ -22,6 +22,7 @@ pub struct Settings {
     pub https_only: Vec<SocketAddr>,
     /// Certificates that an administrator provides for https.
     pub client_tls: Option<ClientTls>,
+    pub tls_policy: crate::tls::Policy,
     /// Additional addresses for /metrics and /health only.
     pub listen_metrics: Vec<SocketAddr>,
     /// The URLs on which to listen for peers.
@@ -100,7 +101,7 @@ impl Settings {
 pub struct ClientTls {
     pub cert: PathBuf,
     pub key: PathBuf,
-    /// Clients must show a certificate of this CA, and need no other credential then.
+    /// Clients with a certificate of this CA need no other credential.
     pub trusted_ca: Option<PathBuf>,
 }
 

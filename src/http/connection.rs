@@ -116,7 +116,7 @@ async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handl
         Box::pin(connection.refuse(refusal.status(), &refusal.text())).await;
         return false;
     }
-    Room(connection.shared.clone()).wait().await;
+    Room(connection.shared.clone()).wait_if_exhausted().await;
     let mut exchange = Exchange::new(connection, head);
     let outcome = match exchange.method() {
         // These futures are boxed, so that an idle connection does not reserve memory for the largest response.
@@ -162,7 +162,11 @@ impl Connection {
     }
 
     fn tell_failure(&self, error: &io::Error) {
-        log::debug!("no TLS with the client at {}: {error}", self.ends.from);
+        let from = self.ends.from;
+        match super::tls::rejection(error) {
+            Some(why) => self.shared.warn("tls", format_args!("rejected the TLS client at {from}: {why}")),
+            None => log::debug!("no TLS with the client at {from}: {error}"),
+        }
     }
 
     pub(super) fn is_from_loopback(&self) -> bool {
@@ -361,7 +365,7 @@ impl Connection {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.enter(Phase::Write);
                     let bytes = || parts.iter().map(|part| part.len()).sum();
-                    rest.get_or_insert_with(|| self.shared.hold_rest(&self.link, bytes()));
+                    rest.get_or_insert_with(|| self.shared.hold_rest(Some(&self.link), bytes()));
                     self.link.writable().await.map_err(|_| Closed)?;
                 }
                 Err(_) => return Err(Closed),
@@ -372,7 +376,7 @@ impl Connection {
                 return Err(Closed);
             }
             self.enter(Phase::Write);
-            rest.get_or_insert_with(|| self.shared.hold_rest(&self.link, SEND_BUFFER_BYTES));
+            rest.get_or_insert_with(|| self.shared.hold_rest(Some(&self.link), SEND_BUFFER_BYTES));
             self.link.writable().await.map_err(|_| Closed)?;
         }
         self.enter(phase);

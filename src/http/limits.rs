@@ -53,9 +53,8 @@ pub struct Limits {
     /// are read later, in the order in which they came. After a minute such a request gets
     /// [`BodyError::Busy`](super::BodyError::Busy).
     pub bodies_bytes_max: usize,
-    /// For all responses together that clients read too slowly, each from the moment its client stops reading. Above it the
-    /// connections that have waited longest are closed, and no large response is made before they are gone
-    /// ([`Room`](super::Room)). Watchers continue at their revision.
+    /// For the parts of responses that clients have not read yet. Above it, large responses wait ([`Room`](super::Room)), and clients
+    /// that have stalled are disconnected. For HTTP/1.1 that takes a tenth of `body_timeout`. Watchers continue at their revision.
     pub answers_bytes_max: usize,
     /// From the first byte of a head, or from the beginning of the connection, to the last byte of the head.
     pub head_timeout: Duration,

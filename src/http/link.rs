@@ -74,6 +74,8 @@ pub(super) struct Link {
     moved: Cell<usize>,
     /// The memory of a large body, or of a large response. What has a share is not counted again when the client reads too slowly.
     share: RefCell<Option<Share>>,
+    /// The unread remainder of a response counts against `Limits::answers_bytes_max`.
+    pub(super) has_rest: Cell<bool>,
     /// All bytes moved so far, and what the sweeper saw of them while others waited for that memory.
     moved_ever: Cell<u64>,
     seen: Cell<Option<Seen>>,
@@ -94,6 +96,7 @@ impl Link {
             since_ms: Cell::new(None),
             moved: Cell::new(0),
             share: RefCell::new(None),
+            has_rest: Cell::new(false),
             moved_ever: Cell::new(0),
             seen: Cell::new(None),
         }

@@ -73,7 +73,9 @@ fn tune(socket: &TcpListener) -> io::Result<()> {
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, Duration::from_secs(60))?;
     sockopt::set_tcp_keepintvl(socket, Duration::from_secs(15))?;
-    Ok(sockopt::set_tcp_keepcnt(socket, 4)?)
+    sockopt::set_tcp_keepcnt(socket, 4)?;
+    // Keep-alive probes are not sent while data is unacknowledged. Without this, the kernel would retransmit for 15 minutes.
+    Ok(sockopt::set_tcp_user_timeout(socket, 120_000)?)
 }
 
 #[allow(unsafe_code)]
@@ -120,6 +122,7 @@ mod tests {
             sockopt::tcp_nodelay(&socket).expect("open") && sockopt::socket_keepalive(&socket).expect("open")
         );
         assert_eq!(sockopt::tcp_keepidle(&socket).expect("open"), Duration::from_secs(60));
+        assert_eq!(sockopt::tcp_user_timeout(&socket).expect("open"), 120_000);
         // The client does not read, so its system takes some, and this one a little more.
         let (piece, mut bytes) = ([0; 64 << 10], 0);
         while let Ok(sent) = rustix::net::send(&socket, &piece, rustix::net::SendFlags::NOSIGNAL) {

@@ -132,6 +132,7 @@ fn welcome<H: Handler>(
     executor: &Rc<LocalExecutor<'static>>,
 ) {
     if shared.links.borrow().len() >= shared.limits.connections_max {
+        shared.warn("connections", format_args!("refused a client at {from}: --max-connections is reached"));
         return turn_away(&socket);
     }
     // The client is gone already.

@@ -3,10 +3,12 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
+    fmt,
     future::poll_fn,
     rc::Rc,
     sync::{Arc, atomic::Ordering},
     task::{Poll, Waker},
+    time::Instant,
 };
 
 use async_io::Timer;
@@ -15,6 +17,7 @@ use smol::channel::{Receiver, Sender, unbounded};
 
 use crate::{
     budget::{Budget, Share},
+    logging::RateLimit,
     signal::Signal,
 };
 
@@ -41,15 +44,14 @@ pub(super) struct Shared {
     pub bodies: Rc<Budget>,
     /// Memory for messages of WebSockets.
     messages_bytes: Cell<usize>,
-    /// Responses that clients read too slowly, those first that have been held for longest.
-    rests: RefCell<BTreeMap<u64, Held>>,
+    /// Memory for responses that clients have not read yet.
     rests_bytes: Cell<usize>,
-    next_held: Cell<u64>,
     /// Tasks that wait until there is less of it.
     for_room: RefCell<Vec<Waker>>,
-    /// Open connections of HTTP/2.
     #[cfg(feature = "grpc")]
-    pub http2_connections: Cell<usize>,
+    pub http2: super::http2::Totals,
+    /// By topic.
+    warnings: RefCell<BTreeMap<&'static str, RateLimit>>,
     /// Closed when the server stops, which all who wait for it notice.
     running: (Sender<()>, Receiver<()>),
     /// The sweeper looks again after this time; `u64::MAX`: only when it is woken.
@@ -64,22 +66,28 @@ impl Shared {
             handshakes: options.certificate.map(Handshakes::new),
             guard: Guard::new(&options.host_whitelist, &options.cors),
             bodies: Budget::new(options.limits.bodies_bytes_max),
+            #[cfg(feature = "grpc")]
+            http2: super::http2::Totals::new(&options.limits),
             limits: options.limits,
             pool: Pool::default(),
             traffic: options.traffic,
             links: RefCell::default(),
             next_link: Cell::new(0),
             messages_bytes: Cell::new(0),
-            rests: RefCell::default(),
             rests_bytes: Cell::new(0),
-            next_held: Cell::new(0),
             for_room: RefCell::default(),
-            #[cfg(feature = "grpc")]
-            http2_connections: Cell::new(0),
+            warnings: RefCell::default(),
             running: unbounded(),
             sweep_after_ms: Cell::new(u64::MAX),
             sweep_now: Signal::new(),
             all_gone: Signal::new(),
+        }
+    }
+
+    /// Logs a warning that clients can cause at any rate, unless one of this topic was logged recently.
+    pub(super) fn warn(&self, topic: &'static str, message: fmt::Arguments<'_>) {
+        if let Some(left_out) = self.warnings.borrow_mut().entry(topic).or_default().may(Instant::now()) {
+            log::warn!("{message}{left_out}");
         }
     }
 
@@ -135,52 +143,28 @@ impl Shared {
         self.messages_bytes.set(all - held);
     }
 
-    /// Counts the remainder of a response that its client reads too slowly, until the guard is dropped. `None`: it is small, or counted
-    /// already.
-    pub(super) fn hold_rest(self: &Rc<Shared>, link: &Rc<Link>, bytes: usize) -> Option<Rest> {
-        if link.has_share() { None } else { self.hold_rest_of(Reader::Connection(link.clone()), bytes) }
-    }
-
-    pub(super) fn hold_rest_of(self: &Rc<Shared>, reader: Reader, bytes: usize) -> Option<Rest> {
-        if bytes <= REST_BYTES_FREE {
+    /// Counts the unread remainder of a response, until the guard is dropped. `None`: it is small, or counted already.
+    ///
+    /// While memory is short, the sweeper closes `link` if it stalls. An HTTP/2 stream has no link of its own, and ends itself.
+    pub(super) fn hold_rest(self: &Rc<Shared>, link: Option<&Rc<Link>>, bytes: usize) -> Option<Rest> {
+        if bytes <= REST_BYTES_FREE || link.is_some_and(|link| link.has_share()) {
             return None;
         }
-        let since = self.next_held.get();
-        self.next_held.set(since + 1);
-        self.rests.borrow_mut().insert(since, Held { bytes, reader, is_cut: false });
         self.rests_bytes.set(self.rests_bytes.get() + bytes);
-        // Done even if no task waits for room: responses that were made before their clients turned out to be slow count, too.
-        if !self.has_room() {
-            self.make_room();
+        link.inspect(|link| link.has_rest.set(true));
+        if self.shortage_step_ms() < self.sweep_after_ms.get() {
+            self.sweep_now.raise();
         }
-        Some(Rest { shared: self.clone(), since })
+        Some(Rest { shared: self.clone(), link: link.cloned(), bytes })
     }
 
-    fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         self.rests_bytes.get() <= self.limits.answers_bytes_max
     }
 
-    /// Cuts off the clients that have been too slow for longest, so that half of the limit is free once their memory is released.
-    fn make_room(&self) {
-        let mut rests_bytes = self.rests_bytes.get();
-        for held in self.rests.borrow_mut().values_mut() {
-            if rests_bytes <= self.limits.answers_bytes_max / 2 {
-                break;
-            }
-            rests_bytes -= held.bytes;
-            if !std::mem::replace(&mut held.is_cut, true) {
-                log::debug!("cut off a client that does not read its response: others need the memory");
-                held.reader.cut();
-            }
-        }
-    }
-
-    fn release_rest(&self, since: u64) {
-        let held = self.rests.borrow_mut().remove(&since);
-        self.rests_bytes.set(self.rests_bytes.get() - held.map_or(0, |held| held.bytes));
-        if self.has_room() {
-            self.for_room.borrow_mut().drain(..).for_each(Waker::wake);
-        }
+    /// How often the sweeper looks for stalled readers: never, unless memory is short.
+    pub(super) fn shortage_step_ms(&self) -> u64 {
+        if self.has_room() { u64::MAX } else { (sweep_step_ms(Phase::Write, &self.limits) / 10).max(1) }
     }
 
     /// Enters a phase, and wakes the sweeper if it would look too late.
@@ -211,88 +195,50 @@ impl Shared {
     }
 }
 
-/// The remainder of a response that its client reads too slowly.
+/// The remainder of a response that its client has not read yet.
 pub(super) struct Rest {
     shared: Rc<Shared>,
-    since: u64,
+    link: Option<Rc<Link>>,
+    bytes: usize,
 }
 
 impl Drop for Rest {
     fn drop(&mut self) {
-        self.shared.release_rest(self.since);
-    }
-}
-
-struct Held {
-    bytes: usize,
-    reader: Reader,
-    /// The client was cut off, and its task will release the memory.
-    is_cut: bool,
-}
-
-/// A client that reads a response.
-pub(super) enum Reader {
-    Connection(Rc<Link>),
-    /// A stream of HTTP/2, whose task ends it when this is raised. The others of its connection go on.
-    #[cfg(feature = "grpc")]
-    Stream(Rc<Cut>),
-}
-
-impl Reader {
-    fn cut(&self) {
-        match self {
-            Reader::Connection(link) => link.cut(),
-            #[cfg(feature = "grpc")]
-            Reader::Stream(cut) => cut.raise(),
+        let Rest { shared, link, bytes } = self;
+        link.iter().for_each(|link| link.has_rest.set(false));
+        shared.rests_bytes.set(shared.rests_bytes.get() - *bytes);
+        if shared.has_room() {
+            shared.for_room.take().into_iter().for_each(Waker::wake);
         }
     }
 }
 
-/// Ends the task of a stream. Lighter than a `Signal`: there is one for each request.
-#[cfg(feature = "grpc")]
-#[derive(Default)]
-pub(super) struct Cut {
-    is_raised: Cell<bool>,
-    waiting: Cell<Option<Waker>>,
-}
-
-#[cfg(feature = "grpc")]
-impl Cut {
-    fn raise(&self) {
-        self.is_raised.set(true);
-        self.waiting.take().into_iter().for_each(Waker::wake);
-    }
-
-    pub(super) async fn raised(&self) {
-        poll_fn(|context| {
-            if self.is_raised.get() {
-                return Poll::Ready(());
-            }
-            self.waiting.set(Some(context.waker().clone()));
-            Poll::Pending
-        })
-        .await;
-    }
-}
-
-/// Tells whether there is memory for another response while some clients do not read theirs. To be awaited before a large
-/// response is made.
+/// Back-pressure from responses that clients have not read yet. To be awaited before a large response is made.
 #[derive(Clone)]
 pub struct Room(pub(super) Rc<Shared>);
 
 impl Room {
-    /// Returns once there is room: at once, unless clients are slow.
+    pub fn is_free(&self) -> bool {
+        self.0.has_room()
+    }
+
+    /// Returns immediately, unless clients are slow.
     pub async fn wait(&self) {
-        let Room(shared) = self;
         poll_fn(|context| {
-            if shared.has_room() {
+            if self.is_free() {
                 return Poll::Ready(());
             }
-            shared.make_room();
-            shared.for_room.borrow_mut().push(context.waker().clone());
+            self.0.for_room.borrow_mut().push(context.waker().clone());
             Poll::Pending
         })
         .await;
+    }
+
+    /// For a request whose response is probably small. It waits only if twice the limit is in use.
+    pub(super) async fn wait_if_exhausted(&self) {
+        if self.0.rests_bytes.get() / 2 > self.0.limits.answers_bytes_max {
+            self.wait().await;
+        }
     }
 }
 

@@ -27,9 +27,11 @@ pub(super) async fn pause(time: Duration) {
 
 /// Returns the time until the next look.
 fn sweep_once(shared: &Shared, now_ms: u64) -> u64 {
-    let mut step_ms = u64::MAX;
+    let mut step_ms = shared.shortage_step_ms();
     for link in shared.links.borrow().values() {
         let Some(timeout) = link.phase().timeout(&shared.limits) else { continue };
+        let is_wanted = link.has_rest.get() && !shared.has_room();
+        let timeout = if is_wanted { timeout / 10 } else { timeout };
         if u128::from(link.waited_ms(now_ms)) >= timeout.as_millis()
             || link.is_too_slow(now_ms, &shared.limits)
         {

@@ -19,7 +19,7 @@ use std::{
 
 use async_io::Async;
 use rustix::net::sockopt;
-use rustls::{ServerConfig, ServerConnection};
+use rustls::{CertificateError, Error, ServerConfig, ServerConnection};
 use smol::channel::{Receiver, Sender, bounded};
 
 use crate::system;
@@ -41,7 +41,7 @@ pub type Certificate = Arc<RwLock<Option<Arc<ServerConfig>>>>;
 /// A session whose next step is to be computed, and where the result goes.
 type Step = (Box<ServerConnection>, Sender<Done>);
 
-type Done = (Box<ServerConnection>, Result<(), rustls::Error>);
+type Done = (Box<ServerConnection>, Result<(), Error>);
 
 /// See the module.
 pub(super) struct Handshakes {
@@ -72,12 +72,11 @@ impl Handshakes {
     }
 
     /// Reads and answers what the client has sent.
-    async fn step(&self, session: Box<ServerConnection>) -> io::Result<Box<ServerConnection>> {
+    async fn step(&self, session: Box<ServerConnection>) -> io::Result<Done> {
         let (done, answer) = bounded(1);
         let ended = || io::Error::other("the thread for handshakes has ended");
         self.thread()?.send((session, done)).await.map_err(|_| ended())?;
-        let (session, result) = answer.recv().await.map_err(|_| ended())?;
-        result.map(|()| session).map_err(io::Error::other)
+        answer.recv().await.map_err(|_| ended())
     }
 }
 
@@ -89,6 +88,23 @@ fn compute(asked: &Receiver<Step>) {
         // The connection may have ended meanwhile.
         let _ = done.try_send((session, result));
     }
+}
+
+/// Explains a failed handshake that an administrator can fix.
+pub(super) fn rejection(error: &io::Error) -> Option<String> {
+    Some(match error.get_ref()?.downcast_ref()? {
+        // rustls exposes this cause only through `Debug`.
+        Error::InvalidCertificate(cause) if format!("{cause:?}").contains("UnsupportedCertVersion") => {
+            "its certificate is X.509 v1. Issue it again with an extension, such as extendedKeyUsage=clientAuth".into()
+        }
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            "its certificate was not signed by a CA in --trusted-ca-file".into()
+        }
+        Error::InvalidCertificate(cause) => format!("its certificate is invalid: {cause}"),
+        Error::NoCertificatesPresented => "it sent no certificate, which --client-cert-auth requires".into(),
+        Error::PeerIncompatible(cause) => format!("no common TLS version or cipher ({cause:?}). See --tls-min-version"),
+        _ => return None,
+    })
 }
 
 /// A session after its handshake.
@@ -111,9 +127,15 @@ impl Session {
                 }
                 return Ok(Session(session));
             }
-            match socket.read_with(|mut socket| session.read_tls(&mut socket)).await? {
-                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                _ => session = by.step(session).await?,
+            if socket.read_with(|mut socket| session.read_tls(&mut socket)).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let result;
+            (session, result) = by.step(session).await?;
+            if let Err(error) = result {
+                // The alert tells the client why, if the socket accepts it.
+                let _ = session.write_tls(&mut socket.get_ref());
+                return Err(io::Error::other(error));
             }
         }
     }

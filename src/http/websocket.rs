@@ -139,14 +139,14 @@ impl WebSocket<'_> {
 
     pub async fn send(&mut self, text: &str) -> Result<(), Closed> {
         let connection = &self.stream.get_ref().connection;
-        let _rest = connection.shared.hold_rest(&connection.link, text.len());
+        let _rest = connection.shared.hold_rest(Some(&connection.link), text.len());
         self.stream.send(Message::text(text)).await.map_err(|_| Closed)
     }
 
     /// Sends a fragment of a text message (RFC 6455 section 5.4). Nothing else may be sent before its last one.
     pub async fn send_part(&mut self, text: Vec<u8>, is_first: bool, is_last: bool) -> Result<(), Closed> {
         let connection = &self.stream.get_ref().connection;
-        let _rest = connection.shared.hold_rest(&connection.link, text.len());
+        let _rest = connection.shared.hold_rest(Some(&connection.link), text.len());
         let kind = OpCode::Data(if is_first { Data::Text } else { Data::Continue });
         self.stream.send(Message::Frame(Frame::message(text, kind, is_last))).await.map_err(|_| Closed)
     }

@@ -17,8 +17,8 @@ use crate::{
 
 use super::{Broker, Tls};
 
-/// Why a handshake ends that TLS 1.3 alone could have made.
-const TOO_OLD: &str = "the broker does not support TLS 1.3: update it, or allow TLS 1.3 in its settings";
+/// Why a handshake ends without a common version or cipher.
+const TOO_OLD: &str = "the broker supports neither TLS 1.3 nor TLS 1.2 with ECDHE: update it, or change its settings";
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
@@ -198,8 +198,12 @@ mod tests {
     /// Connects with a broker that shows this certificate and says one byte.
     fn connect(certificate: &rcgen::Certificate, key: &KeyPair, tls: Tls) -> Result<(), String> {
         let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
-        let shown =
-            tls::Listening { chain: vec![certificate.der().clone()], key, client_authorities: vec![] };
+        let shown = tls::Listening {
+            chain: vec![certificate.der().clone()],
+            key,
+            client_authorities: vec![],
+            policy: Default::default(),
+        };
         let config = shown.config(Clock(SystemTime::now)).expect("they fit");
         serve(tls, move |socket| {
             let session = ServerConnection::new(config).expect("a session");

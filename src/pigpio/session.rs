@@ -87,6 +87,8 @@ impl Server {
         sockopt::set_socket_keepalive(&stream, true)?;
         sockopt::set_tcp_keepidle(&stream, GONE)?;
         sockopt::set_tcp_keepintvl(&stream, GONE / 6)?;
+        // Probes are not sent while notifications are unacknowledged.
+        sockopt::set_tcp_user_timeout(&stream, 2 * GONE.as_millis() as u32)?;
         let mut session = Session::default();
         let ended = self.converse(stream, &mut session).await;
         for handle in session.handles {

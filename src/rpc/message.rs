@@ -1,6 +1,6 @@
 //! Turns structs into messages: fields with names and numbers, each of a type that has a JSON form and a protobuf form.
 
-use std::{borrow::Cow, fmt, marker::PhantomData};
+use std::{borrow::Cow, cell::Cell, fmt, marker::PhantomData};
 
 use serde::{
     Deserialize, Deserializer,
@@ -240,6 +240,23 @@ impl<M: Message + Value> Value for Option<M> {
     }
 }
 
+thread_local! {
+    /// How many more list items may be decoded. `None`: the limit was exceeded. serde has no way to pass state to nested values.
+    static ITEMS_LEFT: Cell<Option<usize>> = const { Cell::new(Some(usize::MAX)) };
+}
+
+/// Runs a decoder. Returns `None` if all its lists together have more than this many items.
+pub(crate) fn with_item_limit<T>(items_max: usize, decode: impl FnOnce() -> T) -> Option<T> {
+    ITEMS_LEFT.set(Some(items_max));
+    let decoded = decode();
+    ITEMS_LEFT.replace(Some(usize::MAX)).map(|_| decoded)
+}
+
+fn count_item() -> Option<usize> {
+    ITEMS_LEFT.set(ITEMS_LEFT.get().and_then(|left| left.checked_sub(usize::from(left < usize::MAX))));
+    ITEMS_LEFT.get()
+}
+
 impl<T: Value + Default> Value for Vec<T> {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
         deserializer.deserialize_any(ListVisitor(PhantomData))
@@ -262,6 +279,7 @@ impl<T: Value + Default> Value for Vec<T> {
 
     fn merge(&mut self, wire: Wire<'_>) -> Result<(), Malformed> {
         let mut add = |wire| {
+            count_item().ok_or(Malformed::Overflow)?;
             let mut item = T::default();
             item.merge(wire)?;
             self.push(item);
@@ -303,6 +321,7 @@ impl<'de, T: Value> Visitor<'de> for ListVisitor<T> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = list.next_element_seed(Slot::<T>::new())? {
+            count_item().ok_or_else(|| A::Error::custom("too many items"))?;
             items.push(item.ok_or_else(|| A::Error::custom("unexpected token null"))?);
         }
         Ok(Some(items))

@@ -102,6 +102,7 @@ pub use maintenance::{
     MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
     Wear,
 };
+pub(crate) use message::with_item_limit;
 pub use message::{Form, Message, Value};
 pub use read::{Documents, ParseError, decode};
 pub use watch::{

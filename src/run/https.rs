@@ -21,7 +21,7 @@ use crate::{
     config::{ClientTls, Settings},
     http::{Certificate, HttpServer, Listener},
     member::{Member, addresses},
-    tls::{self, Clock, Ends, Listening, Watched},
+    tls::{self, Clock, Ends, Listening, Policy, Watched},
 };
 
 /// How often this board's addresses are looked at: a router may give it another.
@@ -38,12 +38,13 @@ pub(super) struct Provided(Watched<Arc<ServerConfig>>);
 
 impl Provided {
     /// Errors: one line that names the file and what is wrong with it.
-    pub(super) fn read(files: &ClientTls) -> Result<Provided, String> {
+    pub(super) fn read(files: &ClientTls, policy: Policy) -> Result<Provided, String> {
         let files = files.clone();
         let paths = [Some(&files.cert), Some(&files.key), files.trusted_ca.as_ref()];
         let paths = paths.into_iter().flatten().cloned().collect();
         let clock = Clock(SystemTime::now);
-        Watched::load("certificates for clients", paths, clock, move || load(&files, clock)).map(Provided)
+        Watched::load("certificates for clients", paths, clock, move || load(&files, policy, clock))
+            .map(Provided)
     }
 
     async fn keep<T>(mut self, certificate: Certificate) -> T {
@@ -60,12 +61,12 @@ impl Provided {
     }
 }
 
-fn load(files: &ClientTls, clock: Clock) -> Result<(Arc<ServerConfig>, Ends), String> {
+fn load(files: &ClientTls, policy: Policy, clock: Clock) -> Result<(Arc<ServerConfig>, Ends), String> {
     let chain = tls::certificates(&files.cert)?;
     let ends = tls::ends(&files.cert, &chain).min();
     let client_authorities =
         files.trusted_ca.as_deref().map(tls::certificates).transpose()?.unwrap_or_default();
-    let listening = Listening { chain, key: tls::key(&files.key)?, client_authorities };
+    let listening = Listening { chain, key: tls::key(&files.key)?, client_authorities, policy };
     let config = listening.config(clock).map_err(|error| {
         format!("{} and {} cannot be used together: {error}", files.cert.display(), files.key.display())
     })?;

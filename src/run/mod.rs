@@ -80,7 +80,11 @@ fn try_serve(settings: &Settings) -> Result<(), Trouble> {
     settings.warnings.iter().for_each(|warning| log::warn!("{warning}"));
     options::raise_descriptors(settings.budget.connections_max);
     let doors = Doors::bind(settings)?;
-    let provided = settings.client_tls.as_ref().map(https::Provided::read).transpose()?;
+    let provided = settings
+        .client_tls
+        .as_ref()
+        .map(|files| https::Provided::read(files, settings.tls_policy))
+        .transpose()?;
     let _sign = doors.tell_commands();
     notify::starting(START_TIMEOUT);
     // Before peers are accepted: until then other boards get "connection refused" at once, and need not wait.

@@ -18,7 +18,7 @@ pub fn member(settings: &Settings) -> member::Options {
     let budget = &settings.budget;
     let defaults = member::Options::new(&settings.data_dir);
     member::Options {
-        https: member::Https { port: settings.https_port(), pin: None },
+        https: member::Https { port: settings.https_port(), pin: None, policy: settings.tls_policy },
         name: settings.name.clone(),
         is_default_name: settings.is_default_name,
         host_name: host_name(settings),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rustls::{
     DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig, SignatureScheme,
+    SupportedProtocolVersion,
     client::danger::HandshakeSignatureValid,
     crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
@@ -11,29 +12,39 @@ use rustls::{
         NoServerSessionStorage, WebPkiClientVerifier,
         danger::{ClientCertVerified, ClientCertVerifier},
     },
-    version::TLS13,
 };
 
-use super::{Clock, Servers, roots};
+use super::{ANY_VERSION, Clock, ONLY_TLS13, Servers, roots};
 
 /// See the module.
 pub struct Listening {
     /// The server's certificate, then those between it and its CA.
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
-    /// Each client must show a certificate that one of these has signed. Empty: clients need none.
+    /// The CAs whose client certificates are accepted.
     pub client_authorities: Vec<CertificateDer<'static>>,
+    pub policy: Policy,
+}
+
+/// What a listener requires of its clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    pub requires_certificate: bool,
+    pub requires_tls13: bool,
 }
 
 impl Listening {
     /// Errors: why the parts do not fit each other.
     pub fn config(self, clock: Clock) -> Result<Arc<ServerConfig>, String> {
+        let Policy { requires_certificate, requires_tls13 } = self.policy;
         let has_authorities = !self.client_authorities.is_empty();
-        let clients =
-            has_authorities.then(|| Clients::new(roots(self.client_authorities)?, false)).transpose();
+        let clients = || Clients::new(roots(self.client_authorities)?, !requires_certificate);
+        let clients = has_authorities.then(clients).transpose();
+        let versions = if requires_tls13 { ONLY_TLS13 } else { ANY_VERSION };
         // The first that the client knows, too: browsers and curl know both, gRPC's clients only the second.
         let protocols: &[&[u8]] = if cfg!(feature = "grpc") { &[b"http/1.1", b"h2"] } else { &[b"http/1.1"] };
-        let config = clients.and_then(|it| server_config(self.chain, self.key, it, protocols, clock));
+        let config =
+            clients.and_then(|it| server_config(self.chain, self.key, it, protocols, versions, clock));
         config.map(Arc::new).map_err(|error| error.to_string())
     }
 }
@@ -44,10 +55,11 @@ pub fn server_config(
     key: PrivateKeyDer<'static>,
     clients: Option<Clients>,
     protocols: &[&[u8]],
+    versions: &[&'static SupportedProtocolVersion],
     clock: Clock,
 ) -> Result<ServerConfig, Error> {
     let config = ServerConfig::builder_with_details(Arc::new(ring::default_provider()), Arc::new(clock))
-        .with_protocol_versions(&[&TLS13])?;
+        .with_protocol_versions(versions)?;
     let config = match clients {
         Some(clients) => config.with_client_cert_verifier(Arc::new(clients)),
         None => config.with_no_client_auth(),

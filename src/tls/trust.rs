@@ -9,17 +9,19 @@ use std::{sync::Arc, time::SystemTime};
 use ::ring::digest::{SHA256, digest};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    SupportedProtocolVersion,
     client::{
         Resumption, WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{CryptoProvider, ring, verify_tls13_signature},
+    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
     server::ParsedCertificate,
-    version::TLS13,
 };
 
-use super::{Clock, NO_CLOCK, Validity};
+use super::{ANY_VERSION, Clock, NO_CLOCK, Validity};
+
+type Versions = &'static [&'static SupportedProtocolVersion];
 
 /// Checks the certificates of servers.
 #[derive(Debug)]
@@ -67,10 +69,14 @@ impl Servers {
 
     /// The configuration for connections to such servers. Sessions are not resumed: a resumed one would accept a server because it was
     /// accepted before. Errors: the certificate and the key do not fit each other.
-    pub fn config(self, own: Option<ClientCertificate>, clock: Clock) -> Result<ClientConfig, Error> {
+    pub fn config(
+        self,
+        own: Option<ClientCertificate>,
+        versions: Versions,
+        clock: Clock,
+    ) -> Result<ClientConfig, Error> {
         let config = ClientConfig::builder_with_details(self.provider.clone(), Arc::new(clock))
-            .with_protocol_versions(&[&TLS13])
-            .expect("ring has what TLS 1.3 needs")
+            .with_protocol_versions(versions)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(self));
         let mut config = match own {
@@ -130,11 +136,11 @@ impl ServerCertVerifier for Servers {
 
     fn verify_tls12_signature(
         &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not offered".into()))
+        verify_tls12_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
     }
 
     fn verify_tls13_signature(
@@ -184,6 +190,14 @@ pub type ClientCertificate = (Vec<CertificateDer<'static>>, PrivateKeyDer<'stati
 impl Trust {
     /// The configuration for connections to such servers.
     pub fn config(&self, own: Option<ClientCertificate>) -> Result<ClientConfig, String> {
+        self.config_with(own, ANY_VERSION)
+    }
+
+    pub fn config_with(
+        &self,
+        own: Option<ClientCertificate>,
+        versions: Versions,
+    ) -> Result<ClientConfig, String> {
         let (clock, servers) = match self {
             Trust::Authorities(authorities) => {
                 let servers = roots(authorities.iter().cloned()).and_then(Servers::new);
@@ -194,7 +208,7 @@ impl Trust {
             Trust::Pinned(pin) => (NO_CLOCK, Ok(Servers::of(Accepted::Of(*pin)))),
             Trust::Known(keys) => (NO_CLOCK, Ok(Servers::of(Accepted::Keys(keys.clone())))),
         };
-        let config = servers.map_err(|error| error.to_string())?.config(own, clock);
+        let config = servers.map_err(|error| error.to_string())?.config(own, versions, clock);
         config.map_err(|error| format!("the certificate and the key cannot be used together: {error}"))
     }
 }

@@ -131,7 +131,7 @@ fn removed_board(data_dir: &Path) -> (SocketAddr, Arc<AtomicUsize>) {
     let request = listener.request(vec!["localhost".into(), "127.0.0.1".into()], now_s);
     listener.keep(&board.certify_listener(&request).expect("it has the CA key")).expect("it fits");
     let (chain, key) = listener.shown().expect("it was just made");
-    let listening = Listening { chain, key, client_authorities: Vec::new() };
+    let listening = Listening { chain, key, client_authorities: Vec::new(), policy: Default::default() };
     let config = listening.config(Clock(SystemTime::now)).expect("they fit");
     let socket = TcpListener::bind("127.0.0.1:0").expect("a port");
     let (address, asked) = (socket.local_addr().expect("bound"), Arc::new(AtomicUsize::new(0)));

@@ -378,6 +378,7 @@ fn devices_are_published_by_tls() {
         chain: tls::certificates(&file("cert.pem")).expect("a certificate"),
         key: tls::key(&file("key.pem")).expect("a key"),
         client_authorities: Vec::new(),
+        policy: Default::default(),
     };
     let config = shown.config(Clock(SystemTime::now)).expect("they fit");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

@@ -72,7 +72,7 @@ impl ServeInto for rpc::PutRequest {
             _ => None,
         };
         let Some(put) = put else { panic!("a put led to {:?}", applied.outcome) };
-        write_put(api, api.header_at(put.revision), put.prev, answer).await
+        write_put(api, api.header_at(put.revision), put.prev, answer).await.map_err(Fault::after_write)
     }
 }
 
@@ -88,7 +88,7 @@ impl ServeInto for rpc::DeleteRangeRequest {
         let Outcome::Delete(delete) = &applied.outcome else {
             panic!("a delete led to {:?}", applied.outcome)
         };
-        write_delete(api, api.header_at(delete.revision), delete, answer).await
+        write_delete(api, api.header_at(delete.revision), delete, answer).await.map_err(Fault::after_write)
     }
 }
 
@@ -108,10 +108,12 @@ impl ServeInto for rpc::TxnRequest {
 
     async fn serve(self, api: &Api, _: &Caller, answer: &mut Answer<'_, '_>) -> Result<(), Fault> {
         let txn = convert::txn(self, api.options.txn_ops_max)?;
+        let writes = txn.writes();
         let applied = api.propose(Command::Txn(txn)).await?;
         let Outcome::Txn(txn) = &applied.outcome else { panic!("a txn led to {:?}", applied.outcome) };
         let TxnOutcome { revision, succeeded, parts } = txn;
-        write_txn(api, api.header_at(*revision), *succeeded, parts, answer).await
+        let written = write_txn(api, api.header_at(*revision), *succeeded, parts, answer).await;
+        if writes { written.map_err(Fault::after_write) } else { written }
     }
 }
 

@@ -139,6 +139,11 @@ impl Row {
         self.is_decided_once
     }
 
+    #[cfg(feature = "grpc")]
+    pub(in crate::api) fn may_last_long(&self) -> bool {
+        self.is_turn || matches!(self.server, Server::Stream(_))
+    }
+
     /// Can a request of this type be sent to it?
     pub(in crate::api) fn takes<C: Call>(&self) -> bool {
         self.target == C::TARGET

@@ -43,9 +43,10 @@ impl Plan {
         Plan { pieces, bytes: 0, whole_bytes: usize::MAX }.with(header)
     }
 
-    /// A message within a response.
-    fn inner() -> Plan {
-        Plan { pieces: Vec::new(), bytes: 0, whole_bytes: WHOLE_BYTES }
+    /// A message within this one. Its rows have no share of memory, so all of them together must be small to be kept.
+    fn inner(&self) -> Plan {
+        let whole_bytes = self.whole_bytes.min(WHOLE_BYTES).saturating_sub(self.bytes);
+        Plan { pieces: Vec::new(), bytes: 0, whole_bytes }
     }
 
     fn with(mut self, header: rpc::ResponseHeader) -> Plan {
@@ -125,7 +126,7 @@ impl Plan {
         let (record, _share) = api.member.record(at).await?;
         let row = convert::key_value_at(record.as_record());
         let bytes = row_bytes(2, row);
-        if bytes <= WHOLE_BYTES {
+        if bytes <= self.whole_bytes.min(WHOLE_BYTES) {
             self.write(|out| out.nested(2, &|out| row.put_fields(out)));
         } else {
             self.pieces.push(Piece::Row(2, at));
@@ -138,6 +139,7 @@ impl Plan {
     pub(super) async fn delete(&mut self, api: &Api, delete: &DeleteOutcome) -> Result<(), Fault> {
         self.write(|out| out.given(2, delete.deleted));
         if let Some(prev) = &delete.prev {
+            self.whole_bytes = self.whole_bytes.min(WHOLE_BYTES);
             self.rows(3, api.member.range_at(prev.clone()).await?).await?;
         }
         Ok(())
@@ -153,8 +155,8 @@ impl Plan {
         Box::pin(async move {
             self.write(|out| out.given(2, u64::from(succeeded)));
             for part in parts {
-                let mut op = Plan::inner();
-                let (kind, response) = Plan::part(api, part).await?;
+                let mut op = self.inner();
+                let (kind, response) = self.part(api, part).await?;
                 op.nest(kind, response);
                 self.nest(3, op);
             }
@@ -163,9 +165,9 @@ impl Plan {
     }
 
     /// A response within a ResponseOp, and its number there. Inner headers have only a revision.
-    async fn part(api: &Api, part: &TxnPart) -> Result<(u32, Plan), Fault> {
+    async fn part(&self, api: &Api, part: &TxnPart) -> Result<(u32, Plan), Fault> {
         let inner = |revision: Revision| {
-            Plan::inner().with(rpc::ResponseHeader { revision: revision.0, ..Default::default() })
+            self.inner().with(rpc::ResponseHeader { revision: revision.0, ..Default::default() })
         };
         Ok(match part {
             TxnPart::Range { revision, range } => {
@@ -184,7 +186,7 @@ impl Plan {
                 (3, plan)
             }
             TxnPart::Txn { succeeded, parts } => {
-                let mut plan = Plan::inner().with(rpc::ResponseHeader::default());
+                let mut plan = self.inner().with(rpc::ResponseHeader::default());
                 plan.txn(api, *succeeded, parts).await?;
                 (4, plan)
             }

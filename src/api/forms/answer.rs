@@ -15,10 +15,14 @@ use crate::{
     budget::Share,
     http::{Closed, Exchange, Head, WebSocket},
     rpc::{self, Message, Value},
+    types::Error,
 };
 
 /// The bytes that are collected before they are sent. The store's slices are as large.
 const SLICE_BYTES: usize = 64 << 10;
+
+/// The items in all lists of a request. A full transaction has 384, and only nested ones have more.
+const ITEMS_MAX: usize = 16_384;
 
 /// Enough for the response to a get of a short value.
 const USUAL_BYTES: usize = 512;
@@ -83,9 +87,9 @@ impl<'w, 'x> Answer<'w, 'x> {
     /// The request, in the form that the client speaks.
     pub(in crate::api) fn request<M: Message + Value>(&self, body: &[u8]) -> Result<M, Refusal> {
         match &self.wire {
-            Wire::Http(_) | Wire::Socket(_) => Ok(rpc::decode(body)?),
+            Wire::Http(_) | Wire::Socket(_) => bounded(|| rpc::decode(body)),
             #[cfg(feature = "grpc")]
-            Wire::Grpc(_) => Ok(rpc::proto::decode(body)?),
+            Wire::Grpc(_) => bounded(|| rpc::proto::decode(body)),
         }
     }
 
@@ -204,6 +208,11 @@ impl<'w, 'x> Answer<'w, 'x> {
             Err(Fault::Refused(_) | Fault::Closed) => Err(Closed),
         }
     }
+}
+
+/// Decodes a request, and stops as soon as its lists are too long. An item of two bytes can take a hundred in memory.
+pub(super) fn bounded<M, E: Into<Refusal>>(decode: impl FnOnce() -> Result<M, E>) -> Result<M, Refusal> {
+    rpc::with_item_limit(ITEMS_MAX, decode).ok_or(Error::TooManyOps)?.map_err(Into::into)
 }
 
 /// Refuses a unary call.

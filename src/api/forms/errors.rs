@@ -418,6 +418,13 @@ pub(in crate::api) enum Fault {
 }
 
 impl Fault {
+    /// For a failure while the response to an applied write is read. Clients would retry after the usual codes of such failures.
+    pub(in crate::api) fn after_write(self) -> Fault {
+        let Fault::Refused(Refusal { message, .. }) = self else { return self };
+        Refusal::unknown(format!("the write was applied, but its response could not be read: {message}"))
+            .into()
+    }
+
     /// See `Refusal::of_recipe`.
     pub(in crate::api) fn of_recipe(self) -> Fault {
         match self {
@@ -497,5 +504,16 @@ mod tests {
             format!(r#"{{"error":{{"code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}}}"#);
         assert_eq!(String::from_utf8(refusal.line()), Ok(line));
         assert_eq!(refusal.text(), format!("{text}: 1 of 3 \"voters\""));
+    }
+
+    #[test]
+    fn a_failure_after_a_write_does_not_invite_a_retry() {
+        for error in [Error::NoLeader, Error::Timeout, Error::NotReady, Error::TooManyRequests] {
+            let Fault::Refused(refusal) = Fault::from(error).after_write() else {
+                panic!("it has a message")
+            };
+            assert_eq!((refusal.code, refusal.status()), (Code::Unknown, 500));
+            assert!(refusal.message.starts_with("the write was applied"), "{}", refusal.message);
+        }
     }
 }

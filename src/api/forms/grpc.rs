@@ -2,23 +2,27 @@
 //!
 //! ```text
 //!   POST /etcdserverpb.KV/Put          :status 200, content-type: application/grpc
-//!   0 0 0 0 6 <6 bytes>                0 0 0 0 24 <24 bytes>        not compressed, the length, a message
+//!   0 0 0 0 6 <6 bytes>                0 0 0 0 24 <24 bytes>        compressed or not, the length, a message
 //!                                      grpc-status: 0
 //! ```
 
-use std::fmt::Write;
+use std::{borrow::Cow, fmt::Write, io::Read as _, rc::Rc};
 
 use bytes::{Buf, Bytes};
+use flate2::bufread::MultiGzDecoder;
 
 use super::errors::{Code, Refusal, status};
 use crate::{
     budget::Share,
-    http::{Closed, Pace, Requester, Room, Stream},
+    http::{BodyError, Closed, Pace, Requester, Room, Stream},
     rpc::{Message, proto::Writer},
 };
 
 /// Before each message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
+
+/// Deflate expands data at most this much.
+const GZIP_RATIO_MAX: usize = 1032;
 
 const TYPE: (&str, &str) = ("content-type", "application/grpc");
 
@@ -27,6 +31,8 @@ pub(in crate::api) struct Grpc<'s> {
     stream: &'s mut Stream,
     /// The largest message that is accepted.
     bytes_max: usize,
+    /// The header `grpc-encoding`, unless it is `identity`.
+    encoding: Option<Box<str>>,
     /// Received bytes that belong to no message yet.
     ahead: Bytes,
     /// What has arrived of the next message: of its prefix, then of itself, once its length is known.
@@ -51,7 +57,9 @@ impl From<Closed> for Unread {
 impl<'s> Grpc<'s> {
     pub(in crate::api) fn new(stream: &'s mut Stream, bytes_max: usize) -> Grpc<'s> {
         let (ahead, prefix, length, message, pace) = Default::default();
-        Grpc { stream, bytes_max, ahead, prefix, length, message, pace }
+        let encoding = stream.requester().header("grpc-encoding").filter(|name| *name != b"identity");
+        let encoding = encoding.map(|name| String::from_utf8_lossy(&name[..name.len().min(40)]).into());
+        Grpc { stream, bytes_max, encoding, ahead, prefix, length, message, pace }
     }
 
     pub(in crate::api) fn requester(&self) -> Requester<'_> {
@@ -68,7 +76,17 @@ impl<'s> Grpc<'s> {
     }
 
     pub(in crate::api) fn keep(&self, share: Option<Share>) {
+        self.stream.keep(share.map(Rc::new));
+    }
+
+    /// Like `keep`, for memory that other streams use too.
+    pub(in crate::api) fn keep_shared(&self, share: Option<Rc<Share>>) {
         self.stream.keep(share);
+    }
+
+    /// See [`Stream::check_limits`].
+    pub(in crate::api) fn check_limits(&self, is_long: bool) -> Result<(), Refusal> {
+        self.stream.check_limits(is_long).map_err(|reason| Refusal::told(Code::ResourceExhausted, reason))
     }
 
     pub(in crate::api) fn is_stopping(&self) -> bool {
@@ -91,17 +109,23 @@ impl<'s> Grpc<'s> {
             if self.length.is_none() && move_bytes(&mut self.ahead, &mut self.prefix, PREFIX_BYTES) {
                 // Boxed, because most streams only wait for a message to begin.
                 let length = Box::pin(self.announced()).await?;
-                self.length = Some(length);
-                self.prefix = Vec::new();
+                (self.length, self.pace) = (Some(length), Pace::default());
                 self.message.reserve_exact(length);
             }
             if let Some(length) = self.length
                 && move_bytes(&mut self.ahead, &mut self.message, length)
             {
-                self.length = None;
-                return Ok(Some(std::mem::take(&mut self.message)));
+                (self.length, self.pace) = (None, Pace::default());
+                let (prefix, message) = (std::mem::take(&mut self.prefix), std::mem::take(&mut self.message));
+                // An empty slice would keep h2's read buffer alive while the stream is idle.
+                if self.ahead.is_empty() {
+                    self.ahead = Bytes::new();
+                }
+                return if prefix[0] == 0 { Ok(message) } else { self.inflate(&message) }
+                    .map(Some)
+                    .map_err(Unread::Refused);
             }
-            let has_begun = self.length.is_some() || !self.prefix.is_empty();
+            let has_begun = !self.prefix.is_empty();
             let received = if has_begun {
                 Box::pin(self.stream.receive_rest(&mut self.pace)).await?
             } else {
@@ -109,7 +133,7 @@ impl<'s> Grpc<'s> {
             };
             match received {
                 Some(bytes) => self.ahead = bytes,
-                None if has_begun => {
+                None if has_begun && !self.is_stopping() => {
                     return Err(Unread::Refused(Refusal::told(Code::Internal, "unexpected EOF")));
                 }
                 None => return Ok(None),
@@ -118,33 +142,41 @@ impl<'s> Grpc<'s> {
     }
 
     /// The length of the message that begins, once there is memory for it.
-    async fn announced(&self) -> Result<usize, Unread> {
+    async fn announced(&mut self) -> Result<usize, Unread> {
         let length = self.prefix[1..].iter().fold(0, |length, &byte| length << 8 | usize::from(byte));
-        let refusal = if self.prefix[0] != 0 {
-            self.compressed()
-        } else if length > self.bytes_max {
-            Refusal::too_large(length, self.bytes_max)
-        } else if self.stream.wait_for_body(length).await.is_err() {
-            Refusal::BUSY
-        } else {
-            return Ok(length);
+        let memory = match (self.prefix[0], self.encoding.as_deref()) {
+            _ if length > self.bytes_max => Err(Refusal::too_large(length, self.bytes_max)),
+            (0, _) => Ok(length),
+            (_, Some("gzip")) => Ok(length.saturating_mul(GZIP_RATIO_MAX).min(self.bytes_max)),
+            (_, Some(name)) => {
+                let message = format!("grpc: Decompressor is not installed for grpc-encoding {name:?}");
+                Err(Refusal::told(Code::Unimplemented, message))
+            }
+            (_, None) => Err(Refusal::told(
+                Code::Internal,
+                "grpc: compressed flag set with identity or empty encoding",
+            )),
         };
-        Err(Unread::Refused(refusal))
+        match self.stream.wait_for_body(memory.map_err(Unread::Refused)?).await {
+            Ok(()) => Ok(length),
+            Err(BodyError::Closed) => Err(Unread::Closed),
+            Err(_) => Err(Unread::Refused(Refusal::BUSY)),
+        }
     }
 
-    /// As etcd's server, which knows no compression either.
-    fn compressed(&self) -> Refusal {
-        let requester = self.stream.requester();
-        match requester.header("grpc-encoding").map(String::from_utf8_lossy) {
-            Some(encoding) if encoding != "identity" => {
-                let message = format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}");
-                Refusal::told(Code::Unimplemented, message)
-            }
-            _ => {
-                let message = "grpc: compressed flag set with identity or empty encoding";
-                Refusal::told(Code::Internal, message)
-            }
+    fn inflate(&self, gzip: &[u8]) -> Result<Vec<u8>, Refusal> {
+        let (mut message, max) = (Vec::new(), self.bytes_max);
+        if let Err(error) = MultiGzDecoder::new(gzip).take(max as u64 + 1).read_to_end(&mut message) {
+            let text = format!("grpc: failed to decompress the received message: {error}");
+            return Err(Refusal::told(Code::Internal, text));
         }
+        if message.len() > max {
+            let text =
+                format!("grpc: received message after decompression larger than max ({} vs. {max})", max + 1);
+            return Err(Refusal::told(Code::ResourceExhausted, text));
+        }
+        self.stream.shrink_body(message.len());
+        Ok(message)
     }
 
     /// A message with what stands before it.
@@ -166,12 +198,12 @@ impl<'s> Grpc<'s> {
         prefix(bytes).to_vec()
     }
 
-    /// Sends a part of a message.
-    pub(in crate::api) async fn part(&mut self, bytes: Vec<u8>) -> Result<(), Closed> {
+    /// Sends a part of a message. See [`Stream::send`].
+    pub(in crate::api) async fn part(&mut self, bytes: impl Into<Cow<'_, [u8]>>) -> Result<(), Closed> {
         if !self.stream.is_started() {
             self.stream.start(status::OK, &[TYPE])?;
         }
-        self.stream.send(bytes).await
+        self.stream.send(bytes.into()).await
     }
 
     /// Ends the call.

@@ -6,7 +6,7 @@
 #[cfg(feature = "grpc")]
 use super::grpc::{Grpc, Unread};
 use super::{
-    answer::{JSON, as_text, reply_refusal},
+    answer::{JSON, as_text, bounded, reply_refusal},
     errors::{Fault, Refusal},
 };
 use crate::{
@@ -96,27 +96,22 @@ impl<'w, 'x> Lines<'w, 'x> {
         }
     }
 
-    pub(in crate::api) fn is_grpc(&self) -> bool {
-        match &self.wire {
-            Wire::Http(_) | Wire::Socket(_) => false,
-            #[cfg(feature = "grpc")]
-            Wire::Grpc(..) => true,
-        }
-    }
-
     /// The next request that has arrived. Nothing follows after one that is invalid.
     pub(in crate::api) fn request<M: Message + Value>(&mut self) -> Option<Result<M, Refusal>> {
         #[cfg(feature = "grpc")]
-        if let Wire::Grpc(_, arrived) = &mut self.wire {
-            return arrived.take().map(|message| Ok(rpc::proto::decode(&message?)?));
+        if let Wire::Grpc(grpc, arrived) = &mut self.wire {
+            let message = arrived.take()?;
+            // The stream may last long.
+            grpc.keep(None);
+            return Some(message.and_then(|message| bounded(|| rpc::proto::decode(&message))));
         }
         let mut documents = Documents::new(&self.arrived[self.taken..]);
-        let request = documents.next();
+        let request = bounded(|| documents.next().transpose()).transpose();
         self.taken = self.arrived.len() - documents.left();
         if self.taken == self.arrived.len() {
             self.take_all();
         }
-        request.map(|request| Ok(request?))
+        request
     }
 
     /// Frees the memory, because the stream may last long.

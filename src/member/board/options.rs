@@ -100,6 +100,7 @@ pub struct Https {
     pub port: u16,
     /// SHA-256 of the CA certificate, if an administrator provides the certificates.
     pub pin: Option<[u8; 32]>,
+    pub policy: crate::tls::Policy,
 }
 
 /// Names and their peer URLs.
@@ -155,7 +156,7 @@ impl Options {
             start: Start::Alone,
             force_new_cluster: false,
             client_urls: vec!["http://localhost:2379".into()],
-            https: Https { port: 2379, pin: None },
+            https: Https { port: 2379, pin: None, policy: Default::default() },
             learners_max: 1,
             autopilot: None,
             strict_reconfig: true,

@@ -132,7 +132,10 @@ pub(in crate::member) struct Engine {
     watching: RefCell<Vec<Waker>>,
     /// The same for those that need to know only by the next tick.
     watching_ticks: RefCell<Vec<Waker>>,
-    pub(in crate::member) queries: Cell<usize>,
+    pub(in crate::member) queries: Rc<Budget>,
+    /// Turns for `WatchStream::measure_rest`.
+    #[cfg(feature = "grpc")]
+    pub(in crate::member) measuring: Rc<Budget>,
     /// The memory for values that are being read, until their answers are sent.
     pub(in crate::member) answers: Rc<Budget>,
     /// The memory for large events, until all their watchers have been sent them.
@@ -197,6 +200,7 @@ impl Engine {
         let threads = Threads::start(store_options, store, backend, log, &inbox, &beats);
         effects.into_iter().for_each(|effect| core.carry_out(effect));
         Rc::new(Engine {
+            queries: Budget::new(options.queries_max),
             options,
             written: RefCell::new(identity.clone()),
             identity,
@@ -205,7 +209,8 @@ impl Engine {
             waker: RefCell::new(Waker::noop().clone()),
             watching: RefCell::default(),
             watching_ticks: RefCell::default(),
-            queries: Cell::new(0),
+            #[cfg(feature = "grpc")]
+            measuring: Budget::new(2),
             answers: Budget::new(ANSWERS_BYTES_MAX),
             events: Budget::new(EVENTS_BYTES_MAX),
             stage: Cell::new(Stage::Running),

@@ -53,6 +53,11 @@ impl SharedEvent {
         self.share.get().is_some()
     }
 
+    #[cfg(feature = "grpc")]
+    pub(crate) fn share(&self) -> Option<Rc<Share>> {
+        self.share.get().cloned()
+    }
+
     /// The share belongs to the event until the last watcher has been sent it.
     pub(in crate::member) fn keep(&self, share: &Rc<Share>) {
         let _ = self.share.set(share.clone());

@@ -3,6 +3,7 @@
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 use crate::{
+    budget::Share,
     logging::with_names,
     store::{self, RangeCursor, ReadError},
     types::{AlarmKind, AlarmRequest, Command, Error, NodeId, Outcome, RangeRequest, Revision, Term},
@@ -47,11 +48,20 @@ impl Engine {
         self: &Rc<Self>,
         work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
-        let _place = Place::take(self)?;
+        let _slot = self.query_slot().await?;
         self.in_time(self.replayed()).await?;
         let (query, reply) = reply::query(work);
         self.ask(Ask::ReadAny(query));
         reply.get().await
+    }
+
+    /// Waits for a turn among the queries of the store. It is held until the answer arrives.
+    async fn query_slot(&self) -> Result<Share, Error> {
+        self.serves()?;
+        match self.queries.try_share(1) {
+            Some(slot) => Ok(slot),
+            None => Box::pin(super::range::share_of(&self.queries, 1)).await,
+        }
     }
 
     /// Waits for some work, but no longer than for the answer to a request.
@@ -71,7 +81,7 @@ impl Engine {
         self: &Rc<Self>,
         work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
-        let _place = Place::take(self)?;
+        let _slot = self.query_slot().await?;
         let (query, reply) = reply::query(work);
         self.ask(Ask::Read(query));
         reply.get().await
@@ -143,27 +153,6 @@ impl Engine {
 /// How long a write waits for missing boards. Then the client gets an error that tells how many are missing, before its own
 /// timeout.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(2);
-
-/// A place among the queries of the store, held while the answer is awaited.
-struct Place<'a>(&'a Cell<usize>);
-
-impl Place<'_> {
-    fn take(engine: &Engine) -> Result<Place<'_>, Error> {
-        let taken = &engine.queries;
-        engine.serves()?;
-        if taken.get() >= engine.options.queries_max {
-            return Err(Error::TooManyRequests);
-        }
-        taken.set(taken.get() + 1);
-        Ok(Place(taken))
-    }
-}
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
-    }
-}
 
 /// The commands that etcd checks against the quota: puts, transactions with a put, new leases.
 fn needs_room(command: &Command) -> bool {

@@ -37,6 +37,9 @@ const PIECE_BYTES: u64 = 128 << 10;
 /// A slice above this size has a value that is too large to be held while there is no share for it.
 const HELD_BYTES: u64 = 2 * SLICE.bytes;
 
+/// Only this many reads at a time may return a slice before they have a share for it.
+const EAGER_READS_MAX: usize = 16;
+
 /// The longest wait for a share: no proxy or client waits longer for an answer.
 const SHARE_PATIENCE: Duration = Duration::from_secs(60);
 
@@ -93,7 +96,7 @@ impl RangeReader {
                 begin_at(store_thread, at, cursor, allowed)
             }
         };
-        let first = begin(HELD_BYTES);
+        let first = begin(allowed_without_share(engine));
         let begun = if serializable { engine.query(first).await } else { engine.query_newest(first).await };
         name_if_slow(engine, asked_at, &request.range);
         // The store has what the first read had to wait for.
@@ -144,7 +147,7 @@ impl RangeReader {
         // An error, so that the caller does not take a part for the whole.
         let rest = self.rest.take().ok_or(Error::Timeout)?;
         let go_on = |rest, allowed| self.engine.query(move |store_thread| go_on(store_thread, rest, allowed));
-        let (mut sliced, mut rest) = go_on(rest, HELD_BYTES).await?;
+        let (mut sliced, mut rest) = go_on(rest, allowed_without_share(&self.engine)).await?;
         self.share = share_for(&self.engine, sliced.bytes).await?;
         if sliced.read.is_none() {
             (sliced, rest) = go_on(rest, u64::MAX).await?;
@@ -153,6 +156,12 @@ impl RangeReader {
         (self.rest, self._read) = if slice.end.is_none() { (Some(rest), None) } else { (None, Some(rest)) };
         Ok(slice)
     }
+}
+
+/// Reading a slice right away saves a second read, but hundreds of them would wait for their shares in memory.
+fn allowed_without_share(engine: &Engine) -> u64 {
+    let is_busy = engine.queries.used() >= EAGER_READS_MAX || engine.answers.is_wanted();
+    if is_busy { FREE_BYTES } else { HELD_BYTES }
 }
 
 /// Waits for the memory of an answer with this many bytes. `None`: it needs too little to be counted.
@@ -235,7 +244,7 @@ impl Member {
             let at = at.clone();
             move |store_thread: &mut StoreThread| begin_at(store_thread, at, RangeCursor::of_client, allowed)
         };
-        let begun = self.engine.query(begin(HELD_BYTES)).await?;
+        let begun = self.engine.query(begin(allowed_without_share(&self.engine))).await?;
         RangeReader::new(&self.engine, begun, async || self.engine.query(begin(u64::MAX)).await).await
     }
 
@@ -249,7 +258,7 @@ impl Member {
                 Ok(Sliced { bytes, read: (bytes <= allowed).then_some(found) })
             })
         };
-        let mut sliced = read(HELD_BYTES).await?;
+        let mut sliced = read(allowed_without_share(&self.engine)).await?;
         let share = share_for(&self.engine, sliced.bytes).await?;
         if sliced.read.is_none() {
             sliced = read(u64::MAX).await?;

@@ -14,6 +14,9 @@ use crate::member::engine::{
     watches::{WatchMessage, Watches},
 };
 
+#[cfg(feature = "grpc")]
+use crate::{member::threads::watch_feed::read_owed, store::RevRecord, types::KeyRev, watch::Interest};
+
 pub use crate::watch::{WatchId, WatchRequest};
 
 /// A message whose events have less than this needs no share of the memory for events.
@@ -90,6 +93,45 @@ impl WatchStream {
         *share = None;
         *share = Some(self.engine.events.share(needed).await);
         false
+    }
+
+    /// Tells whether the next message is so large that it should wait while clients have much to read.
+    pub(crate) fn is_next_large(&self) -> bool {
+        let events = self.engine.look(|core| core.watches.hub.peek(self.stream));
+        events.iter().map(Event::weight_bytes).sum::<u64>() > FREE_BYTES / 8
+    }
+
+    /// Adds up `size` for the events of a watch that follow `last` in the same revision. Only one slice is in memory at a time.
+    #[cfg(feature = "grpc")]
+    pub(crate) async fn measure_rest(
+        &self,
+        watch: &WatchRequest,
+        last: KeyRev,
+        size: fn(&RevRecord, Option<&RevRecord>) -> usize,
+    ) -> Result<u64, Error> {
+        let (mut from, mut bytes) = (KeyRev { sub: last.sub + 1, ..last }, 0);
+        while from.main == last.main {
+            // Hundreds of watchers must not fill the store's queue.
+            let (_turn, watch) = (self.engine.measuring.share(1).await, watch.clone());
+            let measure = self.engine.query(move |store_thread| {
+                let range = Some(watch.range.clone());
+                let interest = Interest { prev: range.clone().filter(|_| watch.prev_kv), events: range };
+                let (mut events, next) = read_owed(store_thread.store(), &interest, from)?;
+                events.retain(|event| {
+                    let is_filtered = if event.record.tombstone { watch.no_delete } else { watch.no_put };
+                    event.record.rev.main == last.main
+                        && watch.range.contains(&event.record.key)
+                        && !is_filtered
+                });
+                Ok((
+                    next,
+                    events.iter().map(|event| size(&event.record, event.prev.as_ref()) as u64).sum::<u64>(),
+                ))
+            });
+            let (next, more) = measure.await?;
+            (from, bytes) = (next, bytes + more);
+        }
+        Ok(bytes)
     }
 
     /// Without the events that other watchers are being sent as well.

@@ -150,6 +150,16 @@ impl Reading<'_> {
     }
 }
 
+/// Reads one slice of the changes that a watcher with an incomplete message is still owed.
+#[cfg(feature = "grpc")]
+pub(in crate::member) fn read_owed(
+    store: &Store,
+    interest: &Interest,
+    from: KeyRev,
+) -> Result<(Vec<Found>, KeyRev), ReadError> {
+    Reading { store, interest, kept: true }.read(from, SLICE)
+}
+
 /// A scan that the hub asks for, as a job for the store. The result goes into the inbox, in order with applied entries.
 pub(in crate::member) struct ScanQuery(pub(in crate::member) Scan);
 

@@ -130,7 +130,10 @@ impl Member {
         let (chain, key) = listener.shown().ok_or("it was lost")?;
         *self.engine.https_key.borrow_mut() = hex(listener.key_hash());
         self.engine.look(|core| core.accesses.wake());
-        Listening { chain, key, client_authorities: Vec::new() }.config(Clock(SystemTime::now)).map(Some)
+        let policy = self.engine.options.https.policy;
+        Listening { chain, key, client_authorities: Vec::new(), policy }
+            .config(Clock(SystemTime::now))
+            .map(Some)
     }
 
     /// `board`: this board's keys, if it holds the CA key itself.

@@ -19,7 +19,7 @@ use rustls::{
 };
 
 use crate::{
-    tls::{Clients, Clock, NO_CLOCK, Servers, Trust, roots, server_config},
+    tls::{Clients, Clock, NO_CLOCK, ONLY_TLS13, Servers, Trust, roots, server_config},
     types::Bytes,
 };
 
@@ -39,8 +39,15 @@ pub(super) fn configs(
 ) -> Result<(ServerConfig, ClientConfig), Error> {
     let callers = Clients::new(authorities.clone(), takes_nobody)?;
     // Members offer no protocol, so none is selected for them.
-    let server = server_config(chain.clone(), key.clone_key(), Some(callers), &[JOIN_BY_SIGNATURE], clock)?;
-    let client = Servers::new(authorities)?.config(Some((chain, key)), clock)?;
+    let server = server_config(
+        chain.clone(),
+        key.clone_key(),
+        Some(callers),
+        &[JOIN_BY_SIGNATURE],
+        ONLY_TLS13,
+        clock,
+    )?;
+    let client = Servers::new(authorities)?.config(Some((chain, key)), ONLY_TLS13, clock)?;
     Ok((server, client))
 }
 
@@ -68,7 +75,7 @@ pub(super) fn check_server(
 /// any server. `join` proves which member it has reached.
 pub(in crate::peer) fn of_newcomer(pin: Option<Bytes>) -> ClientConfig {
     let trust = pin.map_or(Trust::Any, |pin| Trust::Pinned(pin[..].try_into().unwrap_or_default()));
-    let mut config = trust.config(None).expect("it has no files that could be wrong");
+    let mut config = trust.config_with(None, ONLY_TLS13).expect("it has no files that could be wrong");
     config.alpn_protocols = vec![JOIN_BY_SIGNATURE.to_vec()];
     config
 }

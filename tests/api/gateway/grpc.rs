@@ -19,6 +19,8 @@ use solder::{
 
 use super::server::{PATIENCE, Server};
 
+mod load;
+
 /// A socket with the traits that h2 asks for.
 struct Socket(smol::net::TcpStream);
 
@@ -48,6 +50,7 @@ impl tokio::io::AsyncWrite for Socket {
 }
 
 /// One connection. Its frames are read and written as long as one of its calls is awaited by `run`.
+#[derive(Clone)]
 struct Connection {
     requests: SendRequest<Bytes>,
 }
@@ -58,7 +61,7 @@ fn run<T>(server: &Server, client: impl AsyncFnOnce(Connection) -> T) -> T {
         let socket = smol::net::TcpStream::connect(server.address()).await.expect("it listens");
         // As with gRPC's own clients, a stream that is not read does not stop the others.
         let mut settings = h2::client::Builder::new();
-        let handshake = settings.initial_connection_window_size(1 << 20).handshake(Socket(socket));
+        let handshake = settings.initial_connection_window_size(16 << 20).handshake(Socket(socket));
         let (requests, connection) = handshake.await.expect("it speaks HTTP/2");
         let client = async { Some(client(Connection { requests }).await) };
         let connection = async {
@@ -330,7 +333,7 @@ fn refusals_have_the_codes_and_texts_of_etcd() {
             text(13, "unexpected EOF")
         );
         let compressed = Bytes::from_static(b"\x01\0\0\0\x03abc");
-        assert_eq!(refused(range, &[("grpc-encoding", "gzip")], compressed.clone()).await.0, 12);
+        assert_eq!(refused(range, &[("grpc-encoding", "snappy")], compressed.clone()).await.0, 12);
         assert_eq!(refused(range, &[], compressed).await.0, 13);
         let large = framed(&vec![0; 2_200_000]);
         let too_large = text(8, "grpc: received message larger than max (2200000 vs. 2097152)");
@@ -381,41 +384,46 @@ fn a_stream_with_many_watches() {
     });
 }
 
-/// More events than a message may have come in several, whether the client has asked for that or not.
+/// Only Go's client reassembles fragments. Others would resume after the revision, and miss the rest of it.
 #[test]
-fn the_events_of_a_large_change_come_in_fragments() {
+fn a_revision_is_one_message_unless_fragments_are_requested() {
     let server = Server::start();
+    let sizes = [1_200_000, 10, 9000, 1_200_000].into_iter().chain([300; 400]);
+    let sizes: Vec<usize> = sizes.collect();
+    for (index, bytes) in sizes.iter().enumerate() {
+        json::<rpc::PutResponse>(&server, "/v3/kv/put", &put(&format!("a/{index:03}"), vec![b'x'; *bytes]));
+    }
+    json::<rpc::PutResponse>(&server, "/v3/kv/put", &put("unwatched", "1"));
+    let delete = rpc::DeleteRangeRequest { key: b"\0".into(), range_end: b"\0".into(), prev_kv: false };
+    let deleted: rpc::DeleteRangeResponse = json(&server, "/v3/kv/deleterange", &delete);
+    let start_revision = deleted.header.unwrap().revision;
+    json::<rpc::PutResponse>(&server, "/v3/kv/put", &put("a/later", "1"));
     run(&server, async |mut connection| {
-        let value = vec![b'x'; 1_200_000];
-        for key in ["a", "b", "c"] {
-            connection
-                .unary::<rpc::PutResponse>("/etcdserverpb.KV/Put", &put(key, value.clone()))
-                .await
-                .unwrap();
-        }
-        let create = rpc::WatchCreateRequest {
-            key: b"\0".into(),
-            range_end: b"\0".into(),
-            prev_kv: true,
-            ..Default::default()
-        };
-        let first = framed(&proto::encode(&rpc::WatchRequest::Create(create)));
-        let mut stream = connection.call("/etcdserverpb.Watch/Watch", &[], first, false).await;
-        assert!(stream.response::<rpc::WatchResponse>().await.unwrap().created);
-        let delete = rpc::DeleteRangeRequest { key: b"\0".into(), range_end: b"\0".into(), prev_kv: false };
-        connection.unary::<rpc::DeleteRangeResponse>("/etcdserverpb.KV/DeleteRange", &delete).await.unwrap();
-        let mut events = Vec::new();
-        loop {
-            let told: rpc::WatchResponse = stream.response().await.unwrap();
-            assert_eq!(told.header.unwrap().revision, 5);
-            events.extend(told.events);
-            if !told.fragment {
-                break;
+        for (fragment, prev_kv) in [(false, true), (false, false), (true, true)] {
+            let (key, range_end) = (b"a/".into(), b"a0".into());
+            let create = rpc::WatchCreateRequest {
+                key,
+                range_end,
+                start_revision,
+                prev_kv,
+                fragment,
+                ..Default::default()
+            };
+            let first = framed(&proto::encode(&rpc::WatchRequest::Create(create)));
+            let mut stream = connection.call("/etcdserverpb.Watch/Watch", &[], first, false).await;
+            assert!(stream.response::<rpc::WatchResponse>().await.unwrap().created);
+            let mut message: rpc::WatchResponse = stream.response().await.unwrap();
+            assert_eq!(message.fragment, fragment);
+            let mut events = std::mem::take(&mut message.events);
+            while message.fragment {
+                message = stream.response().await.unwrap();
+                events.append(&mut message.events);
             }
-            assert!(events.len() < 3, "the last message is no fragment");
+            let deletes = events.iter().filter(|event| event.kind == rpc::EventType::Delete);
+            let seen: Vec<_> =
+                deletes.map(|event| event.prev_kv.as_ref().map(|prev| prev.value.len())).collect();
+            assert_eq!(seen, Vec::from_iter(sizes.iter().map(|bytes| prev_kv.then_some(*bytes))));
         }
-        assert!(events.iter().all(|event| event.prev_kv.as_ref().unwrap().value.len() == value.len()));
-        assert_eq!(events.len(), 3);
     });
 }
 
@@ -488,29 +496,6 @@ fn the_health_service() {
         let first = framed(&proto::encode(&own));
         let mut stream = connection.call("/grpc.health.v1.Health/Watch", &[], first, true).await;
         assert_eq!(stream.response().await.as_ref(), Ok(&serving));
-    });
-}
-
-/// The client of one stream does not read. That stream ends, and another one of the same connection goes on.
-#[test]
-fn a_stream_that_is_not_read_is_reset() {
-    let limits = Limits { body_timeout: Duration::from_millis(300), ..Limits::default() };
-    let server = Server::with_limits(limits);
-    json::<rpc::PutResponse>(&server, "/v3/kv/put", &put("large", vec![b'x'; 1_000_000]));
-    run(&server, async |mut connection| {
-        let first = framed(&proto::encode(&watch("small", 1)));
-        let mut other = connection.call("/etcdserverpb.Watch/Watch", &[], first, false).await;
-        assert!(other.response::<rpc::WatchResponse>().await.unwrap().created);
-        let request = rpc::RangeRequest { key: b"large".into(), ..Default::default() };
-        let unread =
-            connection.call("/etcdserverpb.KV/Range", &[], framed(&proto::encode(&request)), true).await;
-        smol::Timer::after(Duration::from_millis(900)).await;
-        connection.unary::<rpc::PutResponse>("/etcdserverpb.KV/Put", &put("small", "1")).await.unwrap();
-        assert_eq!(other.response::<rpc::WatchResponse>().await.unwrap().events.len(), 1);
-        // gRPC's clients make UNAVAILABLE of this reason.
-        let mut unread = unread;
-        let end = unread.response::<rpc::RangeResponse>().await;
-        assert_eq!(end, Err((-1, h2::Reason::REFUSED_STREAM.to_string())));
     });
 }
 

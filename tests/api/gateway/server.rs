@@ -60,7 +60,8 @@ impl Server {
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
         let chain = vec![params.self_signed(&key).unwrap().der().clone()];
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-        let config = Listening { chain, key, client_authorities }.config(NO_CLOCK).unwrap();
+        let policy = solder::tls::Policy { requires_certificate: true, requires_tls13: false };
+        let config = Listening { chain, key, client_authorities, policy }.config(NO_CLOCK).unwrap();
         let certificate = Some(Arc::new(RwLock::new(Some(config))));
         Server::begin(options, false, certificate, http::Limits::default())
     }

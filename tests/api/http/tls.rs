@@ -28,7 +28,7 @@ fn certificate() -> Certificate {
     let params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
     let chain = vec![params.self_signed(&key).expect("a certificate").der().clone()];
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-    let listening = Listening { chain, key, client_authorities: Vec::new() };
+    let listening = Listening { chain, key, client_authorities: Vec::new(), policy: Default::default() };
     Arc::new(RwLock::new(Some(listening.config(NO_CLOCK).expect("they fit"))))
 }
 

@@ -1,52 +1,92 @@
-//! Messages with events for clients of gRPC. Their length stands before them, so the events are measured first.
+//! Watch responses with events, for gRPC.
+//!
+//! A message begins with its length, and a revision must not be split over messages unless the client has asked for fragments. So if
+//! a revision arrives in parts, the rest of it is first measured in the store. Then the parts are sent as they arrive.
 
 use super::telling::{Frame, row};
 use crate::{
     api::forms::Grpc,
     http::Closed,
-    member::{SharedEvent, WatchEvent},
+    member::SharedEvent,
     rpc::{self, Message, proto::Writer},
+    store::RevRecord,
 };
 
-/// The number of the events in a WatchResponse.
+/// The field numbers of a WatchResponse's events, and of a KeyValue's value and lease.
 const EVENTS: u32 = 11;
+const VALUE: u32 = 5;
+const LEASE: u32 = 6;
 
-/// The bytes that are collected before they are sent.
-const PIECE_BYTES: usize = 16 << 10;
+/// The bytes that are collected before they are sent. Larger values are sent from the event that all watchers share.
+const PIECE_BYTES: usize = 8 << 10;
 
-/// Sends a WatchResponse. `fragment`: more events of the same message follow in the next one.
-pub(super) async fn send(
+/// Sends the beginning of a WatchResponse. `rest_bytes` more bytes of events follow by `resume`.
+///
+/// `fragment`: the next message has more events of the same revision.
+pub(super) async fn begin(
     frame: &Frame,
     events: &[SharedEvent],
-    fragment: bool,
+    (rest_bytes, fragment): (u64, bool),
     grpc: &mut Grpc<'_>,
 ) -> Result<(), Closed> {
-    let response = rpc::WatchResponse {
-        header: Some(frame.header.clone()),
-        watch_id: frame.watch_id,
-        fragment,
-        ..Default::default()
-    };
-    let (write_head, prev_kv) = (|out: &mut Writer| response.put_fields(out), frame.flags.prev_kv);
-    let of_event =
-        |event: &SharedEvent| Writer::count(|out| out.nested(EVENTS, &|out| put(event, prev_kv, out)));
-    let bytes = Writer::count(write_head) + events.iter().map(of_event).sum::<usize>();
-    let mut out = Writer::after(Grpc::begin(bytes));
-    write_head(&mut out);
+    let (header, watch_id) = (Some(frame.header.clone()), frame.watch_id);
+    let head = rpc::WatchResponse { header, watch_id, fragment, ..Default::default() };
+    let bytes = Writer::count(|out| head.put_fields(out)) as u64 + bytes_of(frame, events) + rest_bytes;
+    // gRPC has no longer messages.
+    let mut out = Writer::after(Grpc::begin(u32::try_from(bytes).map_err(|_| Closed)? as usize));
+    head.put_fields(&mut out);
+    resume(frame, events, out, grpc).await
+}
+
+/// Sends `out`, and then the events.
+pub(super) async fn resume(
+    frame: &Frame,
+    events: &[SharedEvent],
+    mut out: Writer,
+    grpc: &mut Grpc<'_>,
+) -> Result<(), Closed> {
+    grpc.keep_shared(events.iter().find_map(SharedEvent::share));
     for event in events {
-        out.nested(EVENTS, &|out| put(event, prev_kv, out));
+        let prev = event.prev.as_ref().filter(|_| frame.flags.prev_kv);
+        out.begin(EVENTS, Writer::count(|out| put(&event.record, prev, out)));
+        out.given(1, u64::from(event.record.tombstone));
+        for (field, record) in (2..).zip([&event.record].into_iter().chain(prev)) {
+            let mut row = row(record);
+            out.begin(field, Writer::count(|out| row.put_fields(out)));
+            if row.value.len() < PIECE_BYTES {
+                row.put_fields(&mut out);
+                continue;
+            }
+            let (value, lease) = (std::mem::take(&mut row.value), std::mem::take(&mut row.lease));
+            row.put_fields(&mut out);
+            out.begin(VALUE, value.len());
+            grpc.part(std::mem::take(&mut out.out)).await?;
+            grpc.part(value).await?;
+            out.given(LEASE, lease as u64);
+        }
         if out.out.len() >= PIECE_BYTES {
             grpc.part(std::mem::take(&mut out.out)).await?;
         }
     }
-    grpc.part(out.out).await
+    grpc.part(out.out).await?;
+    grpc.keep(None);
+    Ok(())
+}
+
+pub(super) fn bytes_of(frame: &Frame, events: &[SharedEvent]) -> u64 {
+    let size =
+        |event: &SharedEvent| event_bytes(&event.record, event.prev.as_ref().filter(|_| frame.flags.prev_kv));
+    events.iter().map(|event| size(event) as u64).sum()
+}
+
+/// The size of an event within a WatchResponse.
+pub(super) fn event_bytes(record: &RevRecord, prev: Option<&RevRecord>) -> usize {
+    Writer::count(|out| out.nested(EVENTS, &|out| put(record, prev, out)))
 }
 
 /// The fields of an Event.
-fn put(event: &WatchEvent, prev_kv: bool, out: &mut Writer) {
-    out.given(1, u64::from(event.record.tombstone));
-    out.nested(2, &|out| row(&event.record).put_fields(out));
-    if let Some(prev) = event.prev.as_ref().filter(|_| prev_kv) {
-        out.nested(3, &|out| row(prev).put_fields(out));
-    }
+fn put(record: &RevRecord, prev: Option<&RevRecord>, out: &mut Writer) {
+    out.given(1, u64::from(record.tombstone));
+    out.nested(2, &|out| row(record).put_fields(out));
+    prev.into_iter().for_each(|prev| out.nested(3, &|out| row(prev).put_fields(out)));
 }

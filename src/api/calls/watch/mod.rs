@@ -35,11 +35,9 @@ const NO_WATCH: i64 = -1;
 
 struct Session {
     stream: WatchStream,
-    watches: BTreeMap<i64, Flags>,
+    watches: BTreeMap<i64, (Flags, Box<member::WatchRequest>)>,
     next_id: i64,
     progress_interval: Duration,
-    /// Large messages come in fragments, whether the client asks for that or not: with gRPC, the length of a message stands before it.
-    always_in_fragments: bool,
     telling: Telling,
 }
 
@@ -78,7 +76,6 @@ impl ServeStream for WatchRequest {
             watches: BTreeMap::new(),
             next_id: 0,
             progress_interval: api.options.watch_progress_interval,
-            always_in_fragments: lines.is_grpc(),
             telling: Telling::default(),
         };
         // One for the whole stream, so that its time does not start again with each message.
@@ -125,7 +122,9 @@ pub(in crate::api) async fn next(stream: &mut WatchStream, room: &Room) -> Resul
     let mut share = None;
     loop {
         stream.ready().await?;
-        room.wait().await;
+        if !room.is_free() && stream.is_next_large() {
+            room.wait().await;
+        }
         if stream.has_memory(&mut share).await
             && let Some(message) = stream.take_with(&mut share)
         {
@@ -215,9 +214,9 @@ impl Session {
             no_delete: create.filters.contains(&FilterType::NoDelete),
             progress_notify: create.progress_notify.then_some(self.progress_interval),
         };
-        self.stream.create(WatchId(id), request).map_err(|error| error.to_string())?;
-        let fragment = create.fragment || self.always_in_fragments;
-        self.watches.insert(id, Flags { prev_kv: create.prev_kv, fragment });
+        self.stream.create(WatchId(id), request.clone()).map_err(|error| error.to_string())?;
+        let flags = Flags { prev_kv: create.prev_kv, fragment: create.fragment };
+        self.watches.insert(id, (flags, Box::new(request)));
         Ok(id)
     }
 
@@ -267,11 +266,13 @@ impl Session {
                 lines.respond(response).await
             }
             WatchNews::Part(events) => {
-                let Some(&flags) = self.watches.get(&watch_id) else { return Ok(()) };
-                self.telling.part(&Frame { header, watch_id, flags }, events, lines).await
+                let Some(&(flags, ref watch)) = self.watches.get(&watch_id) else { return Ok(()) };
+                self.telling
+                    .part(&Frame { header, watch_id, flags }, (&self.stream, watch), events, lines)
+                    .await
             }
             WatchNews::Events(events) => {
-                let Some(&flags) = self.watches.get(&watch_id) else { return Ok(()) };
+                let Some(&(flags, _)) = self.watches.get(&watch_id) else { return Ok(()) };
                 self.telling.last(&Frame { header, watch_id, flags }, events, lines).await
             }
         }

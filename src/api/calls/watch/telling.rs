@@ -17,7 +17,7 @@ use crate::{
         forms::{Lines, Place},
     },
     http::Closed,
-    member::{SharedEvent, WatchEvent},
+    member::{SharedEvent, WatchEvent, WatchRequest, WatchStream},
     rpc::{self, member},
     store::RevRecord,
 };
@@ -49,6 +49,9 @@ enum Open {
     Line,
     /// The next fragment: it is not known yet whether it is the last one.
     Fragment(Vec<SharedEvent>),
+    /// A gRPC message has begun, and this many bytes of it are missing.
+    #[cfg(feature = "grpc")]
+    Message(u64),
 }
 
 impl Telling {
@@ -56,10 +59,11 @@ impl Telling {
         self.open.is_some()
     }
 
-    /// Sends some events of a message; more may follow.
+    /// Sends some events of a message; more may follow. `source` is the stream and the watch that they come from.
     pub(super) async fn part(
         &mut self,
         frame: &Frame,
+        #[cfg_attr(not(feature = "grpc"), expect(unused_variables))] source: (&WatchStream, &WatchRequest),
         events: Vec<SharedEvent>,
         lines: &mut Lines<'_, '_>,
     ) -> Result<(), Closed> {
@@ -68,6 +72,18 @@ impl Telling {
                 send_fragments(frame, before, true, lines).await?;
             }
             return Ok(());
+        }
+        #[cfg(feature = "grpc")]
+        if let Some(grpc) = lines.as_grpc() {
+            if let Some(Open::Message(missing)) = &mut self.open {
+                *missing = missing.checked_sub(super::grpc::bytes_of(frame, &events)).ok_or(Closed)?;
+                return super::grpc::resume(frame, &events, Default::default(), grpc).await;
+            }
+            let ((stream, watch), last) = (source, events.last().ok_or(Closed)?.record.rev);
+            let missing =
+                stream.measure_rest(watch, last, super::grpc::event_bytes).await.map_err(|_| Closed)?;
+            self.open = Some(Open::Message(missing));
+            return super::grpc::begin(frame, &events, (missing, false), grpc).await;
         }
         let (before, place) = match self.open {
             None => (frame.begin(false), Place::First),
@@ -93,6 +109,12 @@ impl Telling {
                 send_fragments(frame, before, true, lines).await?;
                 send_fragments(frame, events, false, lines).await
             }
+            #[cfg(feature = "grpc")]
+            Some(Open::Message(missing)) => {
+                // The sizes differ if a compaction has removed previous values meanwhile. The client then resumes at this revision.
+                let grpc = lines.as_grpc().filter(|_| super::grpc::bytes_of(frame, &events) == missing);
+                super::grpc::resume(frame, &events, Default::default(), grpc.ok_or(Closed)?).await
+            }
             Some(Open::Line) => {
                 let before = if events.is_empty() { Vec::new() } else { vec![b','] };
                 send_part(before, events, frame.flags.prev_kv, END, Place::Last, lines).await
@@ -112,7 +134,7 @@ async fn send_fragments(
     #[cfg(feature = "grpc")]
     if let Some(grpc) = lines.as_grpc() {
         for (events, follows) in pieces {
-            super::grpc::send(frame, events, follows || more, grpc).await?;
+            super::grpc::begin(frame, events, (0, follows || more), grpc).await?;
         }
         return Ok(());
     }

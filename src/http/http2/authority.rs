@@ -1,0 +1,337 @@
+//! Replaces values of `:authority` that h2 would reject, before h2 reads them.
+//!
+//! etcd's clientv3 3.5.0 sends `#initially=[host:2379]`, and gRPC's C core sends `a:2379,b:2379` for several addresses. Solder does not
+//! use the value. The replacement has the same length both encoded and decoded, so the frames and the HPACK tables stay as they are.
+//!
+//! ```text
+//!   frame   length:24 type:8 flags:8 stream:32 payload                               RFC 9113, section 4.1
+//!   field   1 index:7 | 01 name:6 [string] string | 000x name:4 [string] string | 001 size:5     RFC 7541, section 6
+//!   string  huffman:1 length:7 bytes
+//! ```
+//!
+//! Malformed input is passed on unchanged, and h2 reports it.
+
+use std::ops::Range;
+
+use super::HEAD_BYTES_MAX;
+
+const PREFACE_BYTES: usize = 24;
+const FRAME_HEAD_BYTES: usize = 9;
+const HEADERS: u8 = 1;
+const CONTINUATION: u8 = 9;
+const END_HEADERS: u8 = 0x4;
+const PADDED: u8 = 0x8;
+const PRIORITY: u8 = 0x20;
+
+/// The index of `:authority` in HPACK's static table, and the first index of the dynamic table.
+const STATIC_INDEX: usize = 1;
+const DYNAMIC_INDEX: usize = 62;
+
+/// The printable symbols of HPACK's canonical Huffman code, by code length from 5 bits on (RFC 7541, appendix B).
+const SYMBOLS: [&[u8]; 15] = [
+    b"012aceiost",
+    b" %-./3456789=A_bdfghlmnpru",
+    b":BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz",
+    b"&*,;XZ",
+    b"",
+    b"!\"()?",
+    b"'+|",
+    b"#>",
+    b"\0$@[]~",
+    b"^}",
+    b"<`{",
+    b"",
+    b"",
+    b"",
+    b"\\",
+];
+
+/// The lengths and codes of `$ ' ! X j b a`, which an authority may contain.
+const FILLERS: [(usize, u32); 7] =
+    [(13, 0x1ff9), (11, 0x7fa), (10, 0x3f8), (8, 0xfc), (7, 0x74), (6, 0x23), (5, 0x3)];
+
+pub(super) struct Repair {
+    /// The bytes that are left of a frame that needs no attention.
+    skip: usize,
+    /// Bit N is set if entry N of the dynamic table is named `:authority`. A table of 4096 bytes has at most 128 entries.
+    entries: u128,
+}
+
+impl Repair {
+    pub(super) fn new() -> Repair {
+        Repair { skip: PREFACE_BYTES, entries: 0 }
+    }
+
+    /// Repairs `input` in place, and returns how many bytes are done. The next call must start with the remaining bytes.
+    pub(super) fn scan(&mut self, input: &mut [u8]) -> usize {
+        let mut at = 0;
+        loop {
+            let skipped = self.skip.min(input.len() - at);
+            (at, self.skip) = (at + skipped, self.skip - skipped);
+            let Some((kind, _, payload)) = frame(input, at) else { return at };
+            self.skip = match kind {
+                HEADERS => match self.repair_frames(&mut input[at..]) {
+                    Some(bytes) => bytes,
+                    // h2 rejects such a large block anyway.
+                    None if input.len() - at > 2 * HEAD_BYTES_MAX as usize => payload.end - at,
+                    None => return at,
+                },
+                _ => payload.end - at,
+            };
+        }
+    }
+
+    /// Repairs the header block at the start of `input`, and returns the length of its frames. `None`: it is incomplete.
+    fn repair_frames(&mut self, input: &mut [u8]) -> Option<usize> {
+        let (_, mut flags, first) = frame(input, 0)?;
+        let padding = input.get(first.clone())?.first().filter(|_| flags & PADDED != 0);
+        let start = first.start + usize::from(padding.is_some()) + if flags & PRIORITY != 0 { 5 } else { 0 };
+        let (mut end, text_end) =
+            (first.end, first.end.saturating_sub(padding.map_or(0, |bytes| usize::from(*bytes))));
+        let mut fragments = Vec::from_iter((start <= text_end).then_some(start..text_end));
+        while flags & END_HEADERS == 0 {
+            let (kind, next_flags, payload) = frame(input, end)?;
+            if kind != CONTINUATION {
+                return Some(end);
+            }
+            (flags, end) = (next_flags, payload.end);
+            fragments.push(payload);
+        }
+        let input = input.get_mut(..end)?;
+        if let [only] = &fragments[..] {
+            self.repair_block(&mut input[only.clone()]);
+        } else {
+            let mut block = Vec::from_iter(fragments.iter().cloned().flatten().map(|at| input[at]));
+            self.repair_block(&mut block);
+            fragments.into_iter().flatten().zip(block).for_each(|(at, byte)| input[at] = byte);
+        }
+        Some(end)
+    }
+
+    fn repair_block(&mut self, block: &mut [u8]) -> Option<()> {
+        let mut at = 0;
+        while let Some(&first) = block.get(at) {
+            let prefix_bits = [7, 6, 5].get(first.leading_zeros() as usize).copied().unwrap_or(4);
+            let is_authority = match integer(block, &mut at, prefix_bits)? {
+                _ if prefix_bits == 7 || prefix_bits == 5 => continue,
+                0 => {
+                    let (name, is_huffman) = string(block, &mut at)?;
+                    decoded(&block[name], is_huffman).is_some_and(|name| name == b":authority")
+                }
+                index @ DYNAMIC_INDEX..190 => self.entries >> (index - DYNAMIC_INDEX) & 1 == 1,
+                index => index == STATIC_INDEX,
+            };
+            let (value, is_huffman) = string(block, &mut at)?;
+            if is_authority {
+                repair_value(&mut block[value], is_huffman);
+            }
+            if prefix_bits == 6 {
+                self.entries = self.entries << 1 | u128::from(is_authority);
+            }
+        }
+        Some(())
+    }
+}
+
+/// The type, the flags and the payload's range of the frame at this offset. The payload may not have arrived.
+fn frame(input: &[u8], at: usize) -> Option<(u8, u8, Range<usize>)> {
+    let [a, b, c, kind, flags, ..] = *input.get(at..)?.first_chunk::<FRAME_HEAD_BYTES>()?;
+    let start = at + FRAME_HEAD_BYTES;
+    Some((kind, flags, start..start + u32::from_be_bytes([0, a, b, c]) as usize))
+}
+
+fn integer(block: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize> {
+    let mask = (1 << prefix_bits) - 1;
+    let mut value = usize::from(*block.get(*at)?) & mask;
+    *at += 1;
+    if value < mask {
+        return Some(value);
+    }
+    for shift in [0, 7, 14, 21] {
+        let byte = *block.get(*at)?;
+        (*at, value) = (*at + 1, value + (usize::from(byte & 0x7f) << shift));
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+/// Returns the string's range, and whether it is Huffman-coded.
+fn string(block: &[u8], at: &mut usize) -> Option<(Range<usize>, bool)> {
+    let (is_huffman, length) = (*block.get(*at)? >= 0x80, integer(block, at, 7)?);
+    *at += length;
+    (*at <= block.len()).then_some((*at - length..*at, is_huffman))
+}
+
+/// `None`: the text has symbols that are not printable ASCII.
+fn decoded(bytes: &[u8], is_huffman: bool) -> Option<Vec<u8>> {
+    if !is_huffman {
+        return Some(bytes.to_vec());
+    }
+    // `code` counts from the first code of the current length.
+    let (mut text, mut code, mut length) = (Vec::new(), 0, 0_usize);
+    for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |shift| byte >> shift & 1)) {
+        (code, length) = (code << 1 | usize::from(bit), length + 1);
+        let symbols = if length < 5 { &[][..] } else { SYMBOLS.get(length - 5)? };
+        match symbols.get(code) {
+            Some(symbol) => {
+                text.push(*symbol);
+                (code, length) = (0, 0);
+            }
+            None => code -= symbols.len(),
+        }
+    }
+    Some(text)
+}
+
+fn repair_value(value: &mut [u8], is_huffman: bool) {
+    let Some(text) = decoded(value, is_huffman) else { return };
+    if http::uri::Authority::try_from(&text[..]).is_ok() {
+        return;
+    }
+    if !is_huffman {
+        return value.fill(b'x');
+    }
+    let mut bits = Vec::new();
+    for symbols_left in (0..text.len()).rev() {
+        let available = 8 * value.len() - bits.len() - 5 * symbols_left;
+        let Some((length, code)) = FILLERS.into_iter().find(|(length, _)| *length <= available) else {
+            return;
+        };
+        bits.extend((0..length).rev().map(|shift| (code >> shift & 1) as u8));
+    }
+    // The padding is made of ones, and must be shorter than a byte.
+    if bits.len().div_ceil(8) == value.len() {
+        bits.resize(8 * value.len(), 1);
+        for (byte, bits) in value.iter_mut().zip(bits.chunks(8)) {
+            *byte = bits.iter().fold(0, |byte, bit| byte << 1 | bit);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GO: &[u8] = b"#initially=[127.0.0.1:2379]";
+
+    fn huffman(text: &[u8]) -> Vec<u8> {
+        let mut bits = Vec::new();
+        for symbol in text {
+            let mut first = 0;
+            for (length, symbols) in (5..).zip(SYMBOLS) {
+                if let Some(at) = symbols.iter().position(|known| known == symbol) {
+                    bits.extend((0..length).rev().map(|shift| ((first + at) >> shift & 1) as u8));
+                }
+                first = (first + symbols.len()) << 1;
+            }
+        }
+        bits.resize(bits.len().next_multiple_of(8), 1);
+        bits.chunks(8).map(|bits| bits.iter().fold(0, |byte, bit| byte << 1 | bit)).collect()
+    }
+
+    fn literal(text: &[u8], is_huffman: bool) -> Vec<u8> {
+        let bytes = if is_huffman { huffman(text) } else { text.to_vec() };
+        [&[u8::from(is_huffman) << 7 | bytes.len() as u8][..], &bytes].concat()
+    }
+
+    fn framed(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+        [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, 1], payload].concat()
+    }
+
+    /// Feeds the frames in pieces of this size.
+    fn scanned(frames: &[u8], piece_bytes: usize) -> Vec<u8> {
+        let (mut repair, mut pending, mut output) = (Repair::new(), Vec::new(), Vec::new());
+        for piece in [&[0; PREFACE_BYTES], frames].concat().chunks(piece_bytes) {
+            pending.extend_from_slice(piece);
+            let done = repair.scan(&mut pending);
+            output.extend(pending.drain(..done));
+        }
+        output.split_off(PREFACE_BYTES)
+    }
+
+    /// The examples are from RFC 7541, appendix C.4.
+    #[test]
+    fn huffman_code() {
+        let example = [0xf1, 0xe3, 0xc2, 0xe5, 0xf2, 0x3a, 0x6b, 0xa0, 0xab, 0x90, 0xf4, 0xff];
+        assert_eq!(decoded(&example, true).as_deref(), Some(&b"www.example.com"[..]));
+        assert_eq!(huffman(b"no-cache"), [0xa8, 0xeb, 0x10, 0x64, 0x9c, 0xbf]);
+        let printable = Vec::from_iter(b' '..=b'~');
+        assert_eq!(decoded(&huffman(&printable), true), Some(printable));
+    }
+
+    #[test]
+    fn replacements_are_valid_and_have_the_same_lengths() {
+        for text in [GO, b"10.0.0.1:2379,10.0.0.2:2379", b"/tmp/a.sock", b"#", b"[::1]:1,[::2]:2", b"a b"] {
+            for is_huffman in [false, true] {
+                let mut value = literal(text, is_huffman).split_off(1);
+                repair_value(&mut value, is_huffman);
+                let repaired = decoded(&value, is_huffman).expect("printable");
+                assert!(http::uri::Authority::try_from(&repaired[..]).is_ok(), "{repaired:?}");
+                assert_eq!(repaired.len(), text.len());
+            }
+        }
+    }
+
+    #[test]
+    fn every_form_of_the_name_is_found_wherever_frames_and_reads_end() {
+        let block = |bad: &[u8]| {
+            let (bad, other) = (literal(bad, false), literal(GO, false));
+            [
+                // A table size update, an indexed field, and the static name with indexing.
+                &[0x3f, 0xe1, 0x1f, 0x83, 0x41][..],
+                &bad,
+                // Another header with the same value takes the newest entry.
+                &[0x40],
+                &literal(b"other", true),
+                &other,
+                // Names from the dynamic table: entry 63 is the authority, and entry 62 is not.
+                &[0x0f, 48],
+                &bad,
+                &[0x0f, 47],
+                &other,
+                &[0x10],
+                &literal(b":authority", true),
+                &bad,
+                &[0x00],
+                &literal(b":authority", false),
+                &bad,
+                &[0x01],
+                &literal(b"localhost:2379", true),
+            ]
+            .concat()
+        };
+        let frames = |block: &[u8], cut: usize| {
+            let first = [&[3, 0, 0, 0, 0, 9][..], &block[..cut], &[0; 3]].concat();
+            let data =
+                framed(0, 0, &framed(HEADERS, END_HEADERS, &[&[0x01][..], &literal(GO, false)].concat()));
+            [
+                data,
+                framed(HEADERS, PADDED | PRIORITY, &first),
+                framed(CONTINUATION, END_HEADERS, &block[cut..]),
+            ]
+            .concat()
+        };
+        let (given, expected) = (block(GO), block(&[b'x'; GO.len()]));
+        for cut in 0..=given.len() {
+            for piece_bytes in [1, 7, 1000] {
+                assert_eq!(
+                    scanned(&frames(&given, cut), piece_bytes),
+                    frames(&expected, cut),
+                    "cut at {cut}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn malformed_blocks_are_passed_on() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..20_000 {
+            let payload = Vec::from_iter((0..rng.usize(..12)).map(|_| rng.u8(..)));
+            let frames = framed(HEADERS, rng.u8(..) | END_HEADERS, &payload);
+            assert_eq!(scanned(&frames, 5).len(), frames.len());
+        }
+    }
+}
