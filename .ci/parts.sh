@@ -10,7 +10,7 @@ dependencies_of() {
     case $1 in
         setup | lint) ;;
         readme | proxies | render | archive) echo release ;;
-        clients) echo release client-install ;;
+        clients | stress) echo release client-install ;;
         test | seeds) echo test-build ;;
         arm-build) echo arm-toolchain ;;
         arm-core | arm-servers) echo arm-build ;;
@@ -117,6 +117,12 @@ part_seeds() {
 # System tests of the release binary
 
 part_clients() { step tests/system/clients.sh "$release_binary"; }
+
+# Running it against etcd too shows that the test expects nothing that etcd does not provide.
+part_stress() {
+    step tests/clients/stress/run.sh "$release_binary" --board rpi-zero-w --memory 96
+    step tests/clients/stress/run.sh "$(tests/tools/get-etcd)"
+}
 
 part_proxies() { step tests/system/proxies.sh "$release_binary"; }
 

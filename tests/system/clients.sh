@@ -120,9 +120,9 @@ for program in etcdctl kubernetes; do
 done
 
 if [ "$(basename "$binary")" != etcd ]; then
-    echo "== etcdctl over HTTPS"
+    echo "== TLS"
     etcd=$(tests/tools/get-etcd)
-    tests/system/etcdctl_tls.sh "$binary" "$(dirname "$etcd")/etcdctl"
+    tests/system/tls.sh "$binary" "$(dirname "$etcd")/etcdctl"
 fi
 
 alone alone

@@ -36,6 +36,7 @@ options.add_argument(
 options.add_argument(
     "--idle", metavar="MINUTES", type=float, help="measure the store while three nodes send only heartbeats"
 )
+options.add_argument("--store-flags", metavar="FLAGS", help="connect the API server with these flags instead")
 options.add_argument("--no-steps", action="store_true", help="skip the steps in expected.txt")
 options.add_argument("--pid", metavar="FILE", help="read the store's PID from FILE (default: the listener on PORT)")
 given = options.parse_args()
@@ -129,11 +130,17 @@ def certificates() -> None:
     )
 
 
+def store_flags() -> list[str]:
+    """The API server runs in another directory, so it needs absolute file names."""
+    flags = given.store_flags or f"--etcd-servers=http://{given.host}:{given.port}"
+    return [flag.replace("file=", f"file={os.getcwd()}/") for flag in flags.split()]
+
+
 def api_server(name: str, port: int, *more: str) -> None:
     start(
         name,
         "kube-apiserver",
-        f"--etcd-servers=http://{given.host}:{given.port}",
+        *store_flags(),
         f"--secure-port={port}",
         "--bind-address=127.0.0.1",
         "--advertise-address=127.0.0.1",

@@ -1,0 +1,177 @@
+#!/usr/bin/env bash
+# Runs the TLS recipes of the manual as printed, and tests client certificates, access tokens and TLS versions.
+#
+# Usage: tests/system/tls.sh BINARY ETCDCTL
+#
+# Requires root, because the test runs in its own network namespace.
+set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
+if [ "${IN_NAMESPACE:-}" != yes ]; then
+    [ $# -eq 2 ] || usage
+    require_root
+    require_programs ip curl openssl
+    IN_NAMESPACE=yes exec unshare --net -- "$0" "$(realpath "$1")" "$(realpath "$2")"
+fi
+binary=$1 etcdctl=$2 root=$(realpath "$(dirname "$0")/../..")
+ip link set lo up
+# An access token URL needs a non-loopback address. This network has no route out of the namespace.
+ip link add board0 type veth peer name board1
+ip address add 10.0.0.5/24 dev board0
+ip link set board0 up
+ip link set board1 up
+
+work=$(mktemp -d)
+cd "$work"
+mkdir bin
+ln -s "$binary" bin/solder
+ln -s "$etcdctl" bin/etcdctl
+export XDG_CACHE_HOME=${XDG_CACHE_HOME:-$HOME/.cache} HOME=$work SOLDER_DATA_DIR=$work/board PATH=$work/bin:$PATH no_proxy='*'
+running=()
+stop_servers() {
+    kill "${running[@]}" 2>/dev/null || true
+    wait
+    running=()
+}
+clean_up() {
+    stop_servers
+    rm -rf "$work"
+}
+trap clean_up EXIT
+passed=0 failed=0
+
+# check WHAT PATTERN COMMAND...: what the command prints, errors too, has to match.
+check() {
+    local what=$1 pattern=$2 printed
+    shift 2
+    printed=$(timeout 120 "$@" 2>&1) || true
+    if [[ $printed =~ $pattern ]]; then
+        passed=$((passed + 1))
+    else
+        failed=$((failed + 1))
+        echo "FAILED: $what: expected $pattern, got: $printed"
+    fi
+}
+
+# recipe PAGE N: prints the Nth bash block of a page of the manual.
+recipe() {
+    awk -v n="$2" '/^```bash$/ { on = ++seen == n; next } /^```$/ { on = 0 } on' "$root/docs/$1.md" | grep . ||
+        die "docs/$1.md has no bash block $2"
+}
+
+# serve NAME COMMAND: runs a shell command that starts a server.
+serve() {
+    bash -c "exec $2" >"$work/$1.log" 2>&1 &
+    running+=($!)
+}
+
+# ready URL [CURL_OPTION]...: waits until the server at URL serves.
+ready() {
+    for _ in {1..300}; do
+        if curl -sf -m 2 "$1/readyz" "${@:2}" >/dev/null; then return; fi
+        sleep 0.1
+    done
+    echo "nothing serves at $1" >&2
+    cat "$work"/*.log >&2
+    exit 1
+}
+
+# A watch has to print a change while it is still open.
+check_watch() {
+    local what=$1 watch
+    shift
+    "$@" watch lamp >"$work/watched" 2>&1 &
+    watch=$!
+    for _ in {1..100}; do
+        "$@" put lamp watched >/dev/null
+        if grep -q watched "$work/watched"; then break; fi
+        sleep 0.1
+    done
+    check "$what" PUT.*lamp.*watched cat "$work/watched"
+    kill "$watch"
+    wait "$watch" || true
+}
+
+bash -ec "$(recipe tls 1)"'
+sign apiserver DNS:apiserver
+sign root DNS:root
+openssl req $key -subj /CN=old -keyout old.key | openssl x509 -req -CA ca.crt -CAkey ca.key -out old.crt
+openssl req -x509 $key -subj /CN=stranger -addext basicConstraints=CA:FALSE -keyout stranger.key -out stranger.crt' \
+    >openssl.log 2>&1 || die "$(cat openssl.log)"
+get=(curl -sS --cacert ca.crt https://10.0.0.5:2379/kv/lamp)
+certified=(--cacert ca.crt --cert laptop.crt --key laptop.key)
+
+serve own "$(recipe tls 2)"
+ready http://127.0.0.1:2379
+check "the recipe for clients" $'^OK\nlamp\non\n.*on$' bash -ec "$(recipe tls 3)"
+check "the recipe for Kubernetes" 'RESULT: PASS' \
+    "$root/tests/clients/kubernetes/run.sh" 10.0.0.5 2379 --no-steps --store-flags="$(recipe kubernetes 1)"
+check "TLS 1.2" '^on$' "${get[@]}" "${certified[@]}" --tls-max 1.2
+check "no credential" '^401$' "${get[@]}" -o /dev/null -w '%{http_code}'
+secret=$(solder access new phone 2>&1 | grep -o 'https://[^ ]*/access/phone#[^ ]*' | head -1)
+solder login "$secret" >phone.log 2>&1 || die "$(cat phone.log)"
+check "an access token beside --trusted-ca-file" '^on$' "${get[@]}" -u "$(grep -o 'phone:[0-9a-f]*' phone.log | head -1)"
+rm -r "$work/.config/solder"
+check "a certificate of another CA" 'alert' "${get[@]}" --cert stranger.crt --key stranger.key
+check "the log names the other CA" 'not signed by a CA in --trusted-ca-file' cat own.log
+stop_servers
+
+serve modern "$(recipe tls 2) --tls-min-version TLS1.3"
+ready http://127.0.0.1:2379
+# Newer versions of OpenSSL always create version 3.
+if openssl x509 -in old.crt -text | grep 'Version: 1' >/dev/null; then
+    check "an X.509 v1 certificate" 'alert' "${get[@]}" --cert old.crt --key old.key
+    check "the log names X.509 v1" 'X.509 v1' cat modern.log
+fi
+check "TLS 1.2 is turned off" 'protocol version' "${get[@]}" "${certified[@]}" --tls-max 1.2
+check "TLS 1.3" '^on$' "${get[@]}" "${certified[@]}"
+stop_servers
+
+rm -r kitchen.data
+ip address add 10.0.0.6/24 dev board0
+NAME=kitchen ADDRESS=10.0.0.5 serve kitchen "$(recipe tls 4)"
+NAME=hall ADDRESS=10.0.0.6 serve hall "$(recipe tls 4)"
+ready https://10.0.0.6:2379 "${certified[@]}"
+check "the recipe for members" OK solder --endpoints https://10.0.0.6:2379 "${certified[@]}" put lamp shared
+check "the other member" '^shared$' "${get[@]}" "${certified[@]}"
+check "TLS 1.2 between members" 'protocol version' curl -sS "${certified[@]}" --tls-max 1.2 https://10.0.0.5:2380
+stop_servers
+ip address del 10.0.0.6/24 dev board0
+
+rm -r kitchen.data
+serve required "$(recipe tls 2) --client-cert-auth"
+ready http://127.0.0.1:2379
+without=("$etcdctl" --command-timeout 3s --endpoints https://10.0.0.5:2379 --cacert ca.crt)
+with=("${without[@]}" --cert root.crt --key root.key)
+check "a client certificate" OK "${with[@]}" put lamp on
+check "a client certificate" $'lamp\non' "${with[@]}" get lamp
+check_watch "a watch with a client certificate" "${with[@]}"
+check "no client certificate" 'Error: context deadline exceeded|certificate required' "${without[@]}" get lamp
+# The certificate's name is a user, once users are enabled.
+check "a user" 'User root created' "${with[@]}" user add root --new-user-password secret
+check "a role" 'Role root is granted' "${with[@]}" user grant-role root root
+check "users are enabled" 'Authentication Enabled' "${with[@]}" auth enable
+check "a certificate's user" $'lamp\nwatched' "${with[@]}" get lamp
+check "a password" $'lamp\nwatched' "${with[@]}" --user root:secret get lamp
+check "a wrong password" 'invalid user ID or password' "${with[@]}" --user root:wrong get lamp
+stop_servers
+
+serve board "solder serve"
+ready http://127.0.0.1:2379
+invited=$("$binary" access new laptop 2>/dev/null)
+url=$(grep -o 'https://[^ ]*/access/laptop#[^ ]*' <<<"$invited" | head -1)
+"$binary" login "$url" >"$work/login.log" 2>&1 || { cat "$work/login.log" >&2 && exit 1; }
+secret=$(sed -n 's/.*laptop:\([0-9a-f]*\) .*/\1/p' "$work/login.log" | head -1)
+board=$(sed -n 's/.*\(https:\/\/[0-9.]*:[0-9]*\)\/.*/\1/p' "$work/login.log" | head -1)
+laptop=("$etcdctl" --command-timeout 3s --endpoints "$board" --cacert "$work/.config/solder/ca.crt")
+check "an access" OK "${laptop[@]}" --user "laptop:$secret" put lamp on
+check "an access" $'lamp\non' "${laptop[@]}" --user "laptop:$secret" get lamp
+check "the recipe for curl" 'on$' bash -c "$(recipe access 1 | sed "s/SECRET/$secret/")"
+check "the recipe for etcdctl" $'lamp\non' bash -c "$(recipe access 2 | sed "s/SECRET/$secret/")"
+check_watch "a watch of an access" "${laptop[@]}" --user "laptop:$secret"
+check "no access" 'user name is empty' "${laptop[@]}" get lamp
+check "a wrong secret" 'invalid user ID or password' "${laptop[@]}" --user "laptop:${secret//[0-9]/0}" get lamp
+"$binary" access revoke laptop
+check "a revoked access" 'Error: ' "${laptop[@]}" --user "laptop:$secret" get lamp
+
+echo "test result: $passed passed; $failed failed"
+[ "$failed" -eq 0 ]
