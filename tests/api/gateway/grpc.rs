@@ -59,6 +59,7 @@ struct Connection {
 fn run<T>(server: &Server, client: impl AsyncFnOnce(Connection) -> T) -> T {
     let work = async {
         let socket = smol::net::TcpStream::connect(server.address()).await.expect("it listens");
+        socket.set_nodelay(true).expect("a TCP socket");
         // As with gRPC's own clients, a stream that is not read does not stop the others.
         let mut settings = h2::client::Builder::new();
         let handshake = settings.initial_connection_window_size(16 << 20).handshake(Socket(socket));

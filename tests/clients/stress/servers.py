@@ -72,7 +72,7 @@ class Processes:
         """Starts etcd's grpc-proxy, which forwards each call with etcd's Go client."""
         address = f"127.0.0.1:{self.free_port()}"
         flags = [f"--endpoints={target}", f"--listen-addr={address}", f"--data-dir={self.folder / 'proxy'}"]
-        self.start("proxy", etcd, "grpc-proxy", "start", *flags)
+        self.start("proxy", etcd, "grpc-proxy", "start", f"--advertise-client-url={address}", *flags)
         self.wait_until_healthy("proxy", address)
         return address
 
