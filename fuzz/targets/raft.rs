@@ -196,6 +196,7 @@ fn options() -> Options {
         window_bytes: 800,
         uncommitted_bytes_max: 2_000,
         tail_bytes_max: 1_000,
+        lag_bytes_max: 1_000,
         apply_bytes_max: 2_000,
         reads_max: 4,
         relay_fanout: 2,

@@ -261,13 +261,13 @@ impl Log {
         self.given = at.index;
     }
 
-    /// Drops entries that this node no longer needs, until `tail_bytes_max` bytes are left. Entries after `pinned` may take the
-    /// same amount again.
-    pub(super) fn trim(&mut self, tail_bytes_max: u64, pinned: Option<Index>) {
+    /// Drops entries that this node no longer needs, until `tail_bytes_max` bytes are left. Each pin allows extra bytes for the
+    /// entries after its index.
+    pub(super) fn trim(&mut self, tail_bytes_max: u64, pins: [(Option<Index>, u64); 2]) {
         let floor = self.applied.min(self.durable);
         while self.before.index < floor {
-            let is_pinned = pinned.is_some_and(|pinned| pinned <= self.before.index);
-            let max = if is_pinned { tail_bytes_max.saturating_mul(2) } else { tail_bytes_max };
+            let pins = pins.iter().filter(|(after, _)| after.is_some_and(|after| after <= self.before.index));
+            let max = tail_bytes_max.saturating_add(pins.map(|(_, bytes)| *bytes).max().unwrap_or(0));
             if self.bytes_between(self.before.index, floor) <= max {
                 break;
             }
@@ -373,7 +373,7 @@ mod tests {
         log.commit_to(Index(8));
         assert_eq!(log.give(u64::MAX).len(), 8);
         log.applied_to(Index(6));
-        log.trim(2 * each, None);
+        log.trim(2 * each, [(None, 0); 2]);
         assert_eq!(log.before().index, Index(4));
         assert_eq!(log.held_bytes(), 4 * each);
         assert_eq!(log.uncommitted_bytes(), 2 * each);
@@ -381,9 +381,9 @@ mod tests {
         assert_eq!(log.slice(Index(5), 1).len(), 1);
         assert_eq!(log.term_at(Index(3)), None);
         log.applied_to(Index(8));
-        log.trim(each, Some(Index(4)));
+        log.trim(each, [(Some(Index(4)), each), (None, 0)]);
         assert_eq!(log.before().index, Index(6), "what is pinned may take as much again");
-        log.trim(0, None);
+        log.trim(0, [(None, 0); 2]);
         assert_eq!(log.before().index, Index(8));
     }
 

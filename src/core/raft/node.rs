@@ -373,11 +373,16 @@ impl Node {
     }
 
     pub(super) fn trim_log(&mut self) {
-        let pinned = match &self.state {
-            State::Leader(leader) => leader.peers.values().filter_map(|peer| peer.pinned).min(),
-            State::Follower | State::Candidate(_) => self.oldest_relayed(),
+        let Options { tail_bytes_max, lag_bytes_max, election_ticks, .. } = self.options;
+        let (pinned, lagging) = match &self.state {
+            State::Leader(leader) => {
+                let voters = self.members.latest().voters.iter().filter_map(|id| leader.peers.get(id));
+                let receiving = voters.filter(|peer| peer.is_receiving(election_ticks));
+                (leader.peers.values().filter_map(|peer| peer.pinned).min(), receiving.map(|peer| peer.matched).min())
+            }
+            State::Follower | State::Candidate(_) => (self.oldest_relayed(), None),
         };
-        self.log.trim(self.options.tail_bytes_max, pinned);
+        self.log.trim(tail_bytes_max, [(pinned, tail_bytes_max), (lagging, lag_bytes_max)]);
     }
 
     pub(super) fn commit_to(&mut self, index: Index) {

@@ -41,8 +41,8 @@ pub struct Options {
 }
 
 /// The most bytes of proposals that wait for a leader, or that the leader may still refuse. Further waiting ones are answered
-/// "too many requests".
-const PENDING_PROPOSALS_BYTES_MAX: u64 = 1 << 20;
+/// "too many requests". This covers all large requests that the HTTP server accepts at once, so a leader change only delays them.
+const PENDING_PROPOSALS_BYTES_MAX: u64 = 10 << 20;
 
 #[derive(Debug)]
 pub struct Replica {

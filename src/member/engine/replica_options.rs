@@ -29,6 +29,7 @@ pub(in crate::member) fn replica_options(options: &Options, id: NodeId) -> repli
             window_bytes: 1 << 20,
             uncommitted_bytes_max: options.uncommitted_bytes_max,
             tail_bytes_max: options.tail_bytes_max,
+            lag_bytes_max: options.uncommitted_bytes_max,
             apply_bytes_max: options.unapplied_bytes_max,
             reads_max: options.requests_max,
             relay_fanout: RELAY_FANOUT,

@@ -207,7 +207,7 @@ class Stress:
                 self.counts["leader changes"] += not isinstance(moved[0], Exception)
 
     def start_watchers(self) -> list[asyncio.Task[None]]:
-        tasks = []
+        tasks: list[asyncio.Task[None]] = []
         kinds = [(b"w/", 0.0, 4), (b"w/", 0.3, 4), (b"w/large/", 4.0, 4), (b"w/small/", 0.0, 8), (b"w/end", 0.0, 300)]
         for prefix, pause, count in kinds:
             for number in range(count):

@@ -515,6 +515,7 @@ fn draw_options(rng: &mut fastrand::Rng, bugs: Bugs) -> Options {
         window_bytes: 1_500,
         uncommitted_bytes_max: 4_000,
         tail_bytes_max: 2_000,
+        lag_bytes_max: 1_000,
         apply_bytes_max: 1_000,
         reads_max: 8,
         relay_fanout: 2,

@@ -38,6 +38,7 @@ impl Cluster {
                 window_bytes: 100_000,
                 uncommitted_bytes_max: 1_000_000,
                 tail_bytes_max: 100_000,
+                lag_bytes_max: 100_000,
                 apply_bytes_max: 1_000_000,
                 reads_max: 8,
                 relay_fanout: 8,

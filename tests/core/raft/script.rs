@@ -5,7 +5,7 @@
 //!
 //! | command | does |
 //! |---|---|
-//! | `cluster VOTERS… [learners=ID-…] [election=N] [append= window= uncommitted= tail= apply= reads=BYTES] [bug=NAME]` | new boards; the default limits are generous |
+//! | `cluster VOTERS… [learners=ID-…] [election=N] [append= window= uncommitted= tail= lag= apply= reads=BYTES] [bug=NAME]` | new boards; the default limits are generous |
 //! | `board ID [term=N] [vote=ID] [log=TERM-TERM-…] [applied=N] [starts=MARK-MARK-…] [blank]` | a board with that log, in place of an old one or as a new one |
 //! | `greet BY TO [start=N-MARK] [term=N] [index=N] [last=ENTRY] [candidacy=N] [in-term]` | BY and TO connect; BY remembers this about TO, its own log ends at `last`, and it was last a candidate in term `candidacy`; `in-term`: the entry at `index` is from `term` |
 //! | `tick ID… [times=N]` | time passes |
@@ -224,6 +224,7 @@ impl Script {
             window_bytes: args.number("window", PLENTY)?,
             uncommitted_bytes_max: args.number("uncommitted", PLENTY)?,
             tail_bytes_max: args.number("tail", PLENTY)?,
+            lag_bytes_max: args.number("lag", 0)?,
             apply_bytes_max: args.number("apply", PLENTY)?,
             reads_max: args.number("reads", 100)? as usize,
             relay_fanout: 2,

@@ -57,6 +57,7 @@ fn options() -> Options {
         window_bytes: 800,
         uncommitted_bytes_max: HELD_BYTES_MAX / 2,
         tail_bytes_max: 1_000,
+        lag_bytes_max: 1_000,
         apply_bytes_max: HELD_BYTES_MAX / 2,
         reads_max: 4,
         relay_fanout: 2,

@@ -220,6 +220,7 @@ fn replica_options(id: NodeId, bounds: &Bounds, timing: Timing, bugs: Bugs) -> r
             window_bytes: bounds.window_bytes,
             uncommitted_bytes_max: bounds.uncommitted_bytes,
             tail_bytes_max: bounds.tail_bytes,
+            lag_bytes_max: bounds.tail_bytes,
             apply_bytes_max: bounds.unapplied_bytes,
             reads_max: 64,
             // Few, so that a few learners make chains.
