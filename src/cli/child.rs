@@ -43,9 +43,20 @@ pub(super) fn end(id: Option<Pid>) {
     }
 }
 
-/// The signals that end this process. From now on they no longer do that by themselves.
+/// Catches the signals that stop this process. A signal that the caller has ignored, as `nohup` does, stays ignored, also in children.
 pub(super) fn stop_signals() -> Result<Signals, Failure> {
-    Signals::new([Signal::Int, Signal::Term, Signal::Hup]).map_err(Failure::error)
+    Signals::new([Signal::Int, Signal::Term, Signal::Hup].into_iter().filter(|signal| !is_ignored(*signal)))
+        .map_err(Failure::error)
+}
+
+#[allow(unsafe_code)]
+fn is_ignored(signal: Signal) -> bool {
+    // SAFETY: all zeros are a valid `sigaction`. Without a new action, the call only writes the current one into it.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(signal as i32, std::ptr::null(), &raw mut action) == 0
+            && action.sa_sigaction == libc::SIG_IGN
+    }
 }
 
 /// The command is killed if this process is. It must be started by the main thread.

@@ -60,7 +60,7 @@ pub(super) enum Command {
     Queue(queue::Command),
     /// Render a file from a template and keys, and keep it up to date
     ///
-    ///   solder render site.conf.j2 /etc/nginx/conf.d/site.conf --check 'nginx -t' --reload 'systemctl reload nginx'
+    ///   solder render site.conf.j2 /etc/nginx/conf.d/site.conf --strict --check 'nginx -t' --reload 'systemctl reload nginx'
     ///
     /// If the check or the reload fails, Solder restores the old file and retries with backoff.
     /// `solder render @FILE` reads the arguments from a file.

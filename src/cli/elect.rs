@@ -2,7 +2,6 @@
 
 use std::{ffi::OsString, time::Duration};
 
-use async_signal::{Signal, Signals};
 use clap::Args;
 use futures_lite::future::or;
 
@@ -54,7 +53,7 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
 }
 
 async fn observe(name: &Bytes, session: &Session) -> Result<(), Failure> {
-    let mut signals = Signals::new([Signal::Int, Signal::Term, Signal::Hup]).map_err(Failure::error)?;
+    let mut signals = super::child::stop_signals()?;
     let follow = async {
         let mut leaders = session.client.leaders(name);
         loop {

@@ -76,7 +76,7 @@ fn behind(shown: &[u8], key: &[u8]) -> Bytes {
     if shown.len() < key.len() || shown.ends_with(b"/") && shown == key {
         KeyRange::prefix(shown).range_end
     } else {
-        [key, b"\0"].concat().into()
+        KeyRange::key_after(key)
     }
 }
 

@@ -25,16 +25,24 @@ impl Output {
         self.bytes(format!("{line}\n").as_bytes());
     }
 
+    /// Prints exactly one line, whatever the text from other clients in it contains.
+    pub(super) fn single_line(&mut self, line: impl Display) {
+        self.line(escape_line(&line.to_string()));
+    }
+
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
         let bytes = if self.is_terminal { visible(bytes) } else { Cow::Borrowed(bytes) };
         let written = self.out.write_all(&bytes);
         written.unwrap_or_else(|error| lost(&error));
     }
 
-    /// Cells below each other, without trailing blanks.
+    /// Prints a table with one line for each row, without trailing spaces.
     pub(super) fn columns(&mut self, rows: &[impl AsRef<[String]>]) {
-        let widths = widths(rows);
-        for row in rows.iter().map(AsRef::as_ref) {
+        let rows = Vec::from_iter(
+            rows.iter().map(|row| Vec::from_iter(row.as_ref().iter().map(|cell| escape_line(cell)))),
+        );
+        let widths = widths(&rows);
+        for row in &rows {
             let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
             self.line(cells.collect::<Vec<_>>().join("  ").trim_end());
         }
@@ -67,6 +75,10 @@ pub(super) fn tell(line: fmt::Arguments<'_>) {
     let line = format!("{line}\n");
     let line = if err.is_terminal() { visible(line.as_bytes()) } else { Cow::Borrowed(line.as_bytes()) };
     let _ = err.write_all(&line);
+}
+
+fn escape_line(text: &str) -> String {
+    String::from_utf8_lossy(&visible(text.as_bytes())).replace('\n', "\\n")
 }
 
 /// Control characters and bytes that are no text, written out. Line ends and tabs stay.

@@ -10,7 +10,6 @@ use std::{
 };
 
 use async_io::Timer;
-use async_signal::{Signal, Signals};
 use clap::{Args, Subcommand};
 use futures_lite::future::or;
 
@@ -311,7 +310,7 @@ async fn watch(service: Option<&str>, session: &Session) -> Result<(), Failure> 
     let range = range(service)?;
     let answer = session.range(range.clone(), "services").await?;
     for (service, board, instance) in instances(&answer) {
-        Output::new().line(format_args!("{service} at {board} {}", seen(&instance)));
+        Output::new().single_line(format_args!("{service} at {board} {}", seen(&instance)));
     }
     let start_revision = answer.header.map_or(0, |header| header.revision + 1);
     let request = WatchCreateRequest {
@@ -334,7 +333,7 @@ async fn watch(service: Option<&str>, session: &Session) -> Result<(), Failure> 
                 (_, Some(instance)) => format!("{service} at {board} {}", seen(&instance)),
                 (_, None) => continue,
             };
-            Output::new().line(text);
+            Output::new().single_line(text);
         }
     }
 }
@@ -358,7 +357,7 @@ async fn run_command(arguments: RunArguments, session: &Session) -> Result<(), F
     Service::read(&pairs, false).map_err(Failure::bad_arguments)?;
     let (board, body) = (Board::find(session).await?, body(&pairs));
     // A signal ends the command, and this process after it, so that the service is removed at once.
-    let mut signals = Signals::new([Signal::Term, Signal::Hup, Signal::Int]).map_err(Failure::error)?;
+    let mut signals = child::stop_signals()?;
     let (_, ended) = child::start(Process::new(&command[0]).args(&command[1..]), &mut signals)?;
     let ended = async { Some(ended.await) };
     let (mut is_added, mut told) = (false, None);

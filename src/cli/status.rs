@@ -120,7 +120,7 @@ impl Things {
         let states: Vec<String> = states.map(|(count, state)| format!("{count} {state}")).collect();
         let states = if states.is_empty() { "good".to_owned() } else { states.join(", ") };
         if self.count > 0 {
-            output.line(format_args!("{} {what}{plural}: {states}", self.count));
+            output.single_line(format_args!("{} {what}{plural}: {states}", self.count));
             output.columns(&indented(self.failed.into_iter().chain(self.throttled)));
         }
     }
@@ -199,9 +199,9 @@ impl Overview {
     fn print(&self, page: &str) {
         let mut output = Output::new();
         let boards = if self.boards.len() == 1 { "board" } else { "boards" };
-        output.line(format_args!("{} {boards}: {}", self.boards.len(), self.spare()));
+        output.single_line(format_args!("{} {boards}: {}", self.boards.len(), self.spare()));
         for note in &self.cluster.notes {
-            output.line(format_args!("  {note}"));
+            output.single_line(format_args!("  {note}"));
         }
         let mut boards: Vec<&Board> = self.boards.iter().collect();
         boards.sort_by_key(|board| (!board.is_bad(), &board.name));
@@ -212,14 +212,14 @@ impl Overview {
         for board in boards {
             let is_told = |why: &&String| !self.cluster.notes.iter().any(|note| note.contains(why.as_str()));
             let notes = board.notes.iter().flatten().chain(board.unreached.iter().filter(is_told));
-            notes.for_each(|note| output.line(format_args!("  {}: {note}", board.name)));
+            notes.for_each(|note| output.single_line(format_args!("  {}: {note}", board.name)));
         }
         self.devices().print("device", &mut output);
         self.services().print("service", &mut output);
         for Trouble { host, why } in self.troubles.iter().flatten() {
-            output.line(format_args!("on {host}: {why}"));
+            output.single_line(format_args!("on {host}: {why}"));
         }
-        output.line(page);
+        output.single_line(page);
     }
 }
 

@@ -88,7 +88,11 @@ impl<'a> Cursor<'a> {
     ) -> Result<Option<KeyValue>, ClientError> {
         while self.page.is_empty() && self.has_more {
             match self.read_page().await {
-                Err(ClientError::TooLarge { .. }) if self.request.limit > 1 => self.request.limit = 1,
+                Err(ClientError::TooLarge { .. } | ClientError::DeadlineExceeded)
+                    if self.request.limit > 1 =>
+                {
+                    self.request.limit = 1
+                }
                 read => read?,
             }
         }
@@ -102,7 +106,7 @@ impl<'a> Cursor<'a> {
             request.revision = revision_of(&page.header);
         }
         if let Some(last) = page.kvs.last() {
-            request.key = [&last.key[..], b"\0"].concat().into();
+            request.key = KeyRange::key_after(&last.key);
         }
         let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
         request.limit =
@@ -115,7 +119,10 @@ impl<'a> Cursor<'a> {
 
 /// Watches of several ranges on one connection. Unlike a `Watch` they end with it: the server that answers next may have other data,
 /// as after a restored backup.
-pub(super) struct Changes(Stream);
+pub(super) struct Changes {
+    stream: Stream,
+    is_in_fragments: bool,
+}
 
 impl Changes {
     pub(super) async fn after(
@@ -135,20 +142,26 @@ impl Changes {
             };
             rpc::encode_into(&WatchRequest::Create(request), &mut body);
         }
-        client.led_stream(WatchRequest::TARGET.path, &body).await.map(Changes)
+        client
+            .led_stream(WatchRequest::TARGET.path, &body)
+            .await
+            .map(|stream| Changes { stream, is_in_fragments: false })
     }
 
-    /// The next message with events. `None`: the history that is needed was compacted. Cancel-safe.
+    /// The next message with events, or an empty one that ends a fragmented revision. `None`: the history that is needed was compacted. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Option<WatchResponse>, ClientError> {
         let why = loop {
-            match self.0.next::<WatchResponse>().await? {
+            match self.stream.next::<WatchResponse>().await? {
                 Some(response) if response.compact_revision > 0 => return Ok(None),
                 Some(response) if response.canceled => break response.cancel_reason,
-                Some(response) if response.events.is_empty() => {}
-                Some(response) => return Ok(Some(response)),
+                Some(response) if response.events.is_empty() && !self.is_in_fragments => {}
+                Some(response) => {
+                    self.is_in_fragments = response.fragment;
+                    return Ok(Some(response));
+                }
                 None => break "the watch ended".to_owned(),
             }
         };
-        Err(ClientError::Broken { endpoint: self.0.endpoint().to_string(), what: why, unknown: false })
+        Err(ClientError::Broken { endpoint: self.stream.endpoint().to_string(), what: why, unknown: false })
     }
 }

@@ -1,6 +1,11 @@
 //! The client: chooses endpoints, and handles timeouts and retries.
 
-use std::{cell::RefCell, collections::BTreeSet, future::Future, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    future::Future,
+    time::{Duration, Instant},
+};
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
@@ -46,11 +51,16 @@ impl Options {
 /// etcd's metadata for calls that fail at once if there is no leader.
 const WANTS_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
 
+/// The slowest link on which a bulk transfer does not time out.
+const BULK_BYTES_PER_SECOND: u64 = 16 << 10;
+
 /// A client of one cluster, for one thread. Simultaneous calls each have a connection of their own.
 pub struct Client {
     options: Options,
     /// Calls fail at once if there is no leader, instead of waiting for one.
     wants_leader: bool,
+    /// The timeout of a call grows with the bytes that it transfers.
+    is_bulk: bool,
     state: RefCell<State>,
 }
 
@@ -76,6 +86,7 @@ impl Client {
         Client {
             options,
             wants_leader: false,
+            is_bulk: false,
             state: RefCell::new(State { current: 0, moves: 0, idle: None }),
         }
     }
@@ -83,6 +94,11 @@ impl Client {
     /// A client with the same options whose calls fail at once if the asked member knows no leader.
     pub fn impatient(&self) -> Client {
         Client { wants_leader: true, ..Client::new(self.options.clone()) }
+    }
+
+    /// Allows extra time for large requests and responses, so that they also get through a slow link.
+    pub(crate) fn for_bulk_transfers(self) -> Client {
+        Client { is_bulk: true, ..self }
     }
 
     /// A client of this endpoint only, with the same options.
@@ -152,7 +168,23 @@ impl Client {
                 Err(error) => return Err(failed.unwrap_or(error)),
             };
             let moves = self.moves();
-            match within(time, self.exchange(&mut connection, request, kind)).await {
+            let (begun, received) = (Instant::now(), Cell::new(0));
+            let late = async {
+                let extra = || {
+                    if self.is_bulk {
+                        (request.body.len() + received.get()) as u64 / BULK_BYTES_PER_SECOND
+                    } else {
+                        0
+                    }
+                };
+                while let Some(rest) =
+                    time.saturating_add(Duration::from_secs(extra())).checked_sub(begun.elapsed())
+                {
+                    Timer::after(rest).await;
+                }
+                Err(ClientError::DeadlineExceeded)
+            };
+            match self.exchange(&mut connection, request, kind, &received).or(late).await {
                 Ok(answer) => return Ok((connection, moves, answer)),
                 Err(error) if goes_on(&error) && asked.len() < self.options.endpoints.len() => {
                     failed = Some(error)
@@ -223,7 +255,8 @@ impl Client {
         if status == 200 {
             return Ok(Stream::new(connection, self.options.answer_bytes_max));
         }
-        let read = read_body(&mut connection, self.options.answer_bytes_max, Kind::Read);
+        let received = Cell::new(0);
+        let read = read_body(&mut connection, self.options.answer_bytes_max, Kind::Read, &received);
         let body = within(self.options.command_timeout, read).await?;
         Err(refusal(status, connection.retry_after_s, &body))
     }
@@ -233,9 +266,10 @@ impl Client {
         connection: &mut Connection,
         request: &Request<'_>,
         kind: Kind,
+        received: &Cell<usize>,
     ) -> Result<Vec<u8>, ClientError> {
         let status = connection.ask(request).await.map_err(|error| broken(connection, &error, kind))?;
-        let answer = read_body(connection, self.options.answer_bytes_max, kind).await?;
+        let answer = read_body(connection, self.options.answer_bytes_max, kind, received).await?;
         match status {
             200 => Ok(answer),
             _ => Err(refusal(status, connection.retry_after_s, &answer)),
@@ -288,9 +322,11 @@ async fn read_body(
     connection: &mut Connection,
     bytes_max: usize,
     kind: Kind,
+    received: &Cell<usize>,
 ) -> Result<Vec<u8>, ClientError> {
     let mut body = Vec::new();
     while connection.body(&mut body).await.map_err(|error| broken(connection, &error, kind))? {
+        received.set(body.len());
         if body.len() > bytes_max {
             return Err(ClientError::TooLarge { bytes_max });
         }

@@ -10,7 +10,7 @@
 //!   says that the outcome is unknown. A read is repeated at another endpoint.
 //! - Only streams wait without a limit; everything that is held in memory as a whole has a size limit.
 //! - By https, an endpoint needs `Endpoint::secured`. Secrets are sent only to servers that it trusts.
-//! - A `Watch` continues where it was, at any endpoint: no event is lost or repeated.
+//! - A `Watch` continues where it was, at any endpoint: no event is lost or repeated. It fails if the cluster was restored or replaced.
 //!
 //! Not here: the meaning of messages, output, exit codes.
 
@@ -45,5 +45,6 @@ pub use self::{
 pub(crate) use self::{
     core::{reason, within},
     turn::equal,
+    watch::Seen,
     why::at_once,
 };

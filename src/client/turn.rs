@@ -163,7 +163,10 @@ impl<'a> Turn<'a> {
             ..WatchCreateRequest::default()
         });
         loop {
-            let response = watch.next().await?;
+            let response = match watch.next().await {
+                Err(ClientError::Refused { code: ClientError::HISTORY_CHANGED, .. }) => return Ok(()),
+                response => response?,
+            };
             // A watch is canceled if its history is compacted: the next look tells the rest.
             if response.canceled || response.events.iter().any(|event| event.kind == EventType::Delete) {
                 return Ok(());

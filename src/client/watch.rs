@@ -3,14 +3,21 @@
 //! It knows the next revision that it needs, and asks the next endpoint for exactly that. A revision with many events comes in
 //! fragments, so that it need not be held as a whole. If the connection breaks between two fragments, the revision is sent
 //! again, and the events that were already returned are skipped: their order is the same everywhere.
+//!
+//! After a restore, the same revision numbers describe other changes. So each new connection first checks that the cluster still has
+//! the history that the watch has seen.
 
 use std::time::Duration;
 
 use async_io::Timer;
 
 use super::{Client, ClientError, Stream};
-use crate::rpc::{
-    self, Event, StreamCall, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+use crate::{
+    rpc::{
+        self, Event, EventType, KeyValue, RangeRequest, ResponseHeader, StreamCall, WatchCreateRequest,
+        WatchProgressRequest, WatchRequest, WatchResponse,
+    },
+    types::Bytes,
 };
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -35,6 +42,7 @@ pub struct Watch<'a> {
     /// Ask for the progress when the stream opens.
     progress: bool,
     pause: Duration,
+    seen: Seen,
 }
 
 impl<'a> Watch<'a> {
@@ -50,6 +58,7 @@ impl<'a> Watch<'a> {
             lost: None,
             progress: false,
             pause: PAUSE,
+            seen: Seen::default(),
         }
     }
 
@@ -59,8 +68,15 @@ impl<'a> Watch<'a> {
         self
     }
 
+    /// For a watch that continues a read: the first connection also checks that the history is still the same.
+    pub(crate) fn after(self, seen: Seen) -> Watch<'a> {
+        Watch { seen, ..self }
+    }
+
     /// The next message: events, progress, or (`canceled`) the last one. The message that the watch was created comes once.
     /// Cancel-safe.
+    ///
+    /// Fails with the code [`ClientError::HISTORY_CHANGED`] if the cluster was restored or replaced.
     pub async fn next(&mut self) -> Result<WatchResponse, ClientError> {
         loop {
             let moves = self.client.moves();
@@ -96,7 +112,9 @@ impl<'a> Watch<'a> {
             if self.progress {
                 rpc::encode_into(&WatchRequest::Progress(WatchProgressRequest {}), &mut body);
             }
-            self.stream = Some(self.client.led_stream(WatchRequest::TARGET.path, &body).await?);
+            let stream = self.client.led_stream(WatchRequest::TARGET.path, &body).await?;
+            self.seen.verify(&self.client.of(stream.endpoint()).impatient(), &self.request.key).await?;
+            self.stream = Some(stream);
             self.progress = false;
             self.repeats = self.told;
         }
@@ -108,6 +126,8 @@ impl<'a> Watch<'a> {
             let message = response.cancel_reason;
             return Err(ClientError::Refused { code: ClientError::UNAVAILABLE, message });
         }
+        let puts = response.events.iter().filter(|event| event.kind == EventType::Put);
+        self.seen.note(response.header.as_ref(), puts.filter_map(|event| event.kv.as_ref()));
         if self.pass_over(&mut response) {
             return Ok(None);
         }
@@ -151,6 +171,66 @@ impl<'a> Watch<'a> {
             (self.request.start_revision, self.told) = (needed, 0);
         }
     }
+}
+
+/// Evidence of the history that a client has seen.
+#[derive(Default)]
+pub(crate) struct Seen {
+    /// 0: no cluster has identified itself yet.
+    cluster_id: u64,
+    revision: i64,
+    /// The newest value: its key, mod revision and checksum. It reveals a restore even after the revision has caught up.
+    sample: Option<(Bytes, i64, u32)>,
+}
+
+impl Seen {
+    pub(crate) fn note<'a>(
+        &mut self,
+        header: Option<&ResponseHeader>,
+        values: impl Iterator<Item = &'a KeyValue>,
+    ) {
+        if let Some(header) = header.filter(|header| header.revision > self.revision) {
+            (self.cluster_id, self.revision) = (header.cluster_id, header.revision);
+        }
+        let sampled = self.sample.as_ref().map_or(0, |(_, revision, _)| *revision);
+        if let Some(newest) = values.max_by_key(|kv| kv.mod_revision).filter(|kv| kv.mod_revision > sampled) {
+            self.sample = Some(sample_of(newest));
+        }
+    }
+
+    /// The reads are linearizable, so a member that is merely behind does not look like a restore.
+    async fn verify(&self, client: &Client, readable_key: &Bytes) -> Result<(), ClientError> {
+        if self.cluster_id == 0 {
+            return Ok(());
+        }
+        let request = RangeRequest { key: readable_key.clone(), count_only: true, ..RangeRequest::default() };
+        let now = client.range(&request).await?.header.unwrap_or_default();
+        let why = if now.cluster_id != self.cluster_id {
+            format!("its ID changed from {:x} to {:x}", self.cluster_id, now.cluster_id)
+        } else if now.revision < self.revision {
+            format!("its revision went back from {} to {}", self.revision, now.revision)
+        } else if let Some(sample @ (key, revision, _)) = &self.sample {
+            match client
+                .range(&RangeRequest { key: key.clone(), revision: *revision, ..RangeRequest::default() })
+                .await
+            {
+                Ok(found) if found.kvs.first().map(sample_of).as_ref() != Some(sample) => {
+                    format!("its revision {revision} is different now")
+                }
+                Ok(_) | Err(ClientError::Refused { code: ClientError::OUT_OF_RANGE, .. }) => return Ok(()),
+                Err(error) => return Err(error),
+            }
+        } else {
+            return Ok(());
+        };
+        let message =
+            format!("the watch cannot continue because the cluster was restored or replaced: {why}");
+        Err(ClientError::Refused { code: ClientError::HISTORY_CHANGED, message })
+    }
+}
+
+fn sample_of(kv: &KeyValue) -> (Bytes, i64, u32) {
+    (kv.key.clone(), kv.mod_revision, crc32fast::hash(&kv.value))
 }
 
 fn revision_of(event: &Event) -> i64 {

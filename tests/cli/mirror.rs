@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    env, fs, thread,
+    env, fs,
+    io::{self, Read as _, Write as _},
+    net::{Shutdown, SocketAddr, TcpListener, TcpStream},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -268,5 +271,113 @@ fn kills_and_partitions_of_both_sides() {
             };
             source.len() == target.len() && source.iter().all(is_copied)
         });
+    }
+}
+
+#[test]
+fn transactions_stay_whole_while_a_mirror_catches_up() {
+    let (source, target) = (Board::new(), Board::new());
+    source.ok(&["put", "s/first", ""]);
+    mirror(&source, &target).says("mirroring");
+    let mut client = source.0.client();
+    for part in 0..20 {
+        assert!(put_all(&mut client, (0..100).map(|key| format!("s/{part}/{key}")), &"x".repeat(2000), 0));
+    }
+    let running = mirror(&source, &target);
+    running.until(|| !target.ok(&["get", "s/19/99"]).is_empty());
+    for part in 0..20 {
+        let rows = target.0.client().prefix(format!("s/{part}/").as_bytes()).expect("it serves").rows;
+        assert!(
+            rows.len() == 100 && rows.iter().all(|row| row.modified == rows[0].modified),
+            "transaction {part}"
+        );
+    }
+}
+
+#[test]
+fn large_values_cross_a_slow_link_in_both_directions() {
+    let Some(net) = Net::lay(2) else { return };
+    let homes = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let mut sides = [0, 1].map(|side| {
+        Board(Server::elsewhere(homes[side].path(), net.address(side, 2379), net.runner(side), &[]))
+    });
+    sides.iter_mut().for_each(|side| side.0.start());
+    for key in 0..4 {
+        sides[0].0.client().put(format!("s/{key}").as_bytes(), &vec![b'x'; 400_000]).expect("it fits");
+    }
+    if !net.narrow(0, "4mbit") {
+        return skip::unsupported("the kernel cannot limit a link's rate");
+    }
+    // The four values take more than four seconds. At the source, the mirror sends them over the link. At the target, it receives them.
+    for side in [0, 1] {
+        sides[1].ok(&["del", "--prefix", ""]);
+        let mut command = sides[1].command(&["mirror", &url(&sides[0]), "--once", "--command-timeout=2s"]);
+        let output = net.at_home(side, || command.output()).expect("it starts");
+        assert!(String::from_utf8_lossy(&output.stdout).contains("4 written"), "{output:?}");
+    }
+}
+
+/// Forwards a connection, but blanks all renewals of a request except the first. etcd's gateway loses them now and then.
+fn forward_first_renewals(mut client: TcpStream, target: SocketAddr) -> io::Result<()> {
+    let mut server = TcpStream::connect(target)?;
+    let (mut responses, mut back) = (server.try_clone()?, client.try_clone()?);
+    thread::spawn(move || io::copy(&mut responses, &mut back));
+    let mut buffer = [0; 4096];
+    while let length @ 1.. = client.read(&mut buffer)? {
+        let request = &mut buffer[..length];
+        if request.starts_with(b"POST /v3/lease/keepalive") {
+            request.iter_mut().skip_while(|byte| **byte != b'}').skip(1).for_each(|byte| *byte = b' ');
+        }
+        server.write_all(request)?;
+    }
+    server.shutdown(Shutdown::Both)
+}
+
+#[test]
+fn an_unanswered_renewal_is_not_an_expired_lease() {
+    let (source, target) = (Board::new(), Board::new());
+    for id in 1..=5 {
+        source.0.client().call("/v3/lease/grant", &json!({"ID": id, "TTL": 600})).expect("it serves");
+    }
+    let (listener, address) = (TcpListener::bind("127.0.0.1:0").expect("a port"), target.0.address());
+    let proxy = format!("http://{}", listener.local_addr().expect("an address"));
+    thread::spawn(move || {
+        for client in listener.incoming().flatten().take(100) {
+            thread::spawn(move || forward_first_renewals(client, address));
+        }
+    });
+    let (status, output, errors) = source.run(&["mirror", "--to", &proxy, "--once"]);
+    assert!(status == 0 && output.contains("leases: 5\n") && errors.is_empty(), "{output}{errors}");
+}
+
+/// The responses are those of etcd 3.5.30.
+#[test]
+fn errors_of_etcds_gateway_name_the_fix() {
+    let common_name =
+        "CommonName of client sending a request against gateway will be ignored and not used as expected";
+    let http = |status: &str, body: &str| {
+        format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+    };
+    let target = Board::new();
+    for (response, advice) in [
+        (http("404 Not Found", "404 page not found\n"), "--enable-grpc-gateway"),
+        (http("400 Bad Request", common_name), "without a CN"),
+        ("\0\0\x06\x04\0\0\0\0\0\0\x05\0\0\x40\0".to_owned(), "--listen-client-http-urls"),
+        (String::new(), "--listen-client-http-urls"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = format!("http://{}", listener.local_addr().expect("an address"));
+        let server = thread::spawn(move || {
+            let mut socket = listener.accept().expect("a client").0;
+            socket.read_exact(&mut [0; 16]).expect("a request");
+            socket
+                .write_all(response.as_bytes())
+                .and_then(|()| socket.shutdown(Shutdown::Write))
+                .expect("it is open");
+            // The client may reset the connection.
+            let _ = socket.read_to_end(&mut Vec::new());
+        });
+        assert_has(&target.refused(&["mirror", &address, "--once"]), advice);
+        server.join().expect("no panic");
     }
 }

@@ -12,6 +12,7 @@ mod join;
 mod lamp;
 mod leases;
 mod locks;
+mod long_running;
 mod mirror;
 mod moves;
 mod queue;

@@ -39,21 +39,60 @@ fn jobs_are_taken_in_order_and_leave_nothing() {
 }
 
 #[test]
-fn a_job_that_never_works_is_put_aside() {
+fn a_job_that_never_works_is_moved_to_the_failed_jobs() {
     let board = Board::new();
     board.ok(&["queue", "put", "q", "bad"]);
     let take = |command| board.refused(&["queue", "take", "q", "--tries=2", "--", command]);
     assert_has(&take("/no/such/program"), "no such file");
     assert_eq!(jobs(&board), json!([["bad", "waiting", 0]]));
     assert_has(&take("false"), "failed in try 1 (exit status 1): it comes back in 2s");
-    assert_has(&take("false"), "failed in try 2 (exit status 1): it is put aside");
+    assert_has(&take("false"), "failed in try 2 (exit status 1): it was moved to the failed jobs");
     assert_eq!(jobs(&board), json!([["bad", "failed", 2]]));
     assert_eq!(board.ok(&["queue", "retry", "q"]), "1 job is back in q\n");
     // A job that kills its takers ends there too.
     let flags = ["queue", "take", "q", "--tries=1"];
     board.command(&flags).args(["--", "sh", "-c", "kill -9 $PPID"]).output().expect("it starts");
     Running::start(board.command(&flags).arg("--forever"))
-        .says("(its taker died or was cut off): it is put aside");
+        .says("(its worker died or lost the connection): it was moved");
+}
+
+#[test]
+fn a_job_at_the_limits_does_not_stop_the_workers() {
+    let board = Board::new();
+    let mut client = board.0.client();
+    let value = vec![b'x'; 1_572_864];
+    let largest = (0..value.len())
+        .rev()
+        .find(|size| client.put(b"queues/q/jobs/1", &value[..*size]).is_ok())
+        .expect("a size");
+    client.put(b"queues/q/jobs/2", &value[..largest - 10]).expect("it fits");
+    for key_bytes in [1022, 1023, 1024] {
+        client
+            .put(format!("queues/q/jobs/{}", "x".repeat(key_bytes - 14)).as_bytes(), b"long")
+            .expect("it fits");
+    }
+    client.put(b"queues/q/jobs/3", b"noted").expect("it fits");
+    client.put(b"queues/q/tries/3", &[b"9 ", &value[..largest - 10]].concat()).expect("it fits");
+    board.ok(&["queue", "put", "q", "good"]);
+    let states = || Vec::from_iter(jobs(&board).as_array().expect("a list").iter().map(|job| job[1].clone()));
+    let worker = |script| {
+        Running::start(&mut board.command(&[
+            "queue",
+            "take",
+            "q",
+            "--forever",
+            "--tries=1",
+            "--ttl=3s",
+            "--",
+            "sh",
+            "-c",
+            script,
+        ]))
+    };
+    worker("[ \"$SOLDER_JOB_VALUE\" = good ]").until(|| states() == ["failed"; 6]);
+    assert_eq!(client.get(b"queues/q/failed/2").expect("it serves").rows[0].value.len(), largest - 10);
+    assert_eq!(board.ok(&["queue", "retry", "q"]), "6 jobs are back in q\n");
+    worker("true").until(|| states().is_empty());
 }
 
 #[test]

@@ -14,11 +14,19 @@ use super::{
     board::Board,
     running::{Running, assert_has},
 };
-use crate::support::{client::b64, server::Server};
+use crate::support::{client::b64, server::Server, skip};
+
+mod untrusted;
 
 /// The program has read what is in `loaded`. Its reload fails while there is a file `broken`.
-const RENDER: [&str; 5] =
-    ["render", "in.j2", "out", "--reload", "[ ! -e broken ] || { echo no socket; exit 3; }; cp out loaded"];
+const RENDER: [&str; 6] = [
+    "render",
+    "in.j2",
+    "out",
+    "--min-interval=0",
+    "--reload",
+    "[ ! -e broken ] || { echo no socket; exit 3; }; cp out loaded",
+];
 
 struct Site {
     board: Board,
@@ -117,6 +125,9 @@ fn templates_read_keys_and_services_and_quote_them() {
         ("{{ get('odd') | shell }}", "'it'\\''s \"so\"\n#2'"),
         ("{{ get('a/x') | ini }} {{ get('odd') | ini }}", r#"1 "it's \"so\"\n#2""#),
         ("{{ ['no', '\u{85}'] | yaml }}", r#"["no","\u0085"]"#),
+        ("{{ [1e-7, 1.5e-7, 1e30, '1e-7', true] | yaml }}", r#"[1.0e-7,1.5e-7,1.0e+30,"1e-7",true]"#),
+        ("{{ 'A=5%\\r' | systemd }}", r#""A=5%%\r""#),
+        ("{% set no = get('no') %}{{ no | default(1) }}{{ no | default(2) }}{{ no if no is defined }}", "12"),
     ] {
         assert_eq!(site.text(template).as_deref(), Ok(text), "{template}");
     }
@@ -134,15 +145,18 @@ fn templates_read_keys_and_services_and_quote_them() {
         "get('no') | shell",
         "json(get('no'))",
         "get('no').split(',')",
+        "[get('no')] | join ~ self.settings.port | default(80)",
+        "[get('no')] | join ~ get('no') | default(80)",
+        "[get('no')] | length ~ (other is defined)",
     ] {
         assert_has(&site.text(&format!("{{{{ {usage} }}}}")).expect_err(usage), "there is no key \"no\"");
     }
     for (template, why) in [
         ("\n{% if %}", "in.j2: line 2 (`{% if %}`): syntax error"),
-        ("{{ '21,5' | float }}", "\"21,5\" is no number"),
-        ("{{ 'inf' | int }}", "\"inf\" is no number"),
+        ("{{ '21,5' | float }}", "\"21,5\" is not a number"),
+        ("{{ 'inf' | int }}", "\"inf\" is not a number"),
         ("{{ (get('a/y') | json).port }}", "use `from_json`"),
-        ("{{ json(get('odd')) }}", "the value is no JSON"),
+        ("{{ json(get('odd')) }}", "the value is not valid JSON"),
         ("{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}", "too many steps"),
     ] {
         assert_has(&site.text(template).expect_err(template), why);
@@ -234,6 +248,60 @@ fn a_reload_that_was_interrupted_is_made_up_for() {
     site.write("in.j2", "old");
     site.run(&[&RENDER[..], &["--once"]].concat()).expect("it works");
     assert_eq!([site.read("out"), site.read("loaded")], ["old", "old"]);
+}
+
+#[test]
+fn a_file_can_be_overwritten_in_place() {
+    let site = Site::new("new");
+    site.write("out", "old and longer");
+    fs::hard_link(site.path("out"), site.path("in-container")).expect("a link");
+    let once = |check| site.run(&["render", "in.j2", "out", "--once", "--in-place", "--check", check]);
+    assert_has(&once("cat in-container; false").expect_err("rejected"), "(exit status 1): new");
+    assert_eq!(site.read("in-container"), "old and longer");
+    once("kill -9 $PPID").expect_err("killed");
+    once("false").expect_err("the interrupted change is checked again");
+    assert_eq!(site.read("in-container"), "old and longer");
+    once("true").expect("accepted");
+    assert_eq!(site.read("in-container"), "new");
+    assert_eq!(fs::read_dir(site.folder.path()).expect("a directory").count(), 3);
+}
+
+#[test]
+fn a_mount_point_is_overwritten() {
+    if !skip::require_root("bind mounts") || !skip::require_programs(&["unshare", "mount"]) {
+        return;
+    }
+    let site = Site::new("new");
+    site.write("real", "old");
+    site.write("out", "");
+    for (options, check, text) in [("rw", "false", "old"), ("ro", "true", "old"), ("rw", "true", "new")] {
+        let script = format!("mount --bind -o {options} real out && exec \"$@\"");
+        let render = site.command(&["render", "in.j2", "out", "--once", "--check", check]);
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", &script, "-"]).arg(render.get_program()).args(render.get_args());
+        command.env("SOLDER_ENDPOINTS", site.board.0.address().to_string());
+        let output = command.current_dir(site.folder.path()).output().expect("it starts");
+        assert_eq!(
+            (site.read("real").as_str(), output.status.success()),
+            (text, text == "new"),
+            "{output:?}"
+        );
+        assert_eq!(fs::read_dir(site.folder.path()).expect("a directory").count(), 3, "{output:?}");
+    }
+}
+
+#[test]
+fn reloads_keep_a_minimum_interval() {
+    let site = Site::new("{{ get('n', 0) }}");
+    let reload = "echo $(cat out) $(date +%s.%N) >>reloads";
+    let render = Running::start(&mut site.command(&["render", "in.j2", "out", "--reload", reload]));
+    for number in 0..2 {
+        site.put("n", &number.to_string());
+        render.until(|| site.read("reloads").lines().any(|line| line.starts_with(&format!("{number} "))));
+    }
+    let times =
+        Vec::from_iter(site.read("reloads").lines().map(|line| line[2..].parse::<f64>().expect("a time")));
+    assert!(times[1] - times[0] > 2.0, "systemd allows five starts in ten seconds: {times:?}");
 }
 
 #[test]

@@ -278,9 +278,21 @@ fn flags_that_the_pages_name_exist() {
         .collect();
     let known = flags(&manuals);
     let is_of_others = |line: &str| {
-        ["cargo ", "cross ", "docker ", "podman ", "gpg ", "systemd-", "--etcd-", "k3s", "--leader-elect-"]
-            .iter()
-            .any(|tool| line.contains(tool))
+        [
+            "cargo ",
+            "cross ",
+            "Start etcd with",
+            "from etcd's",
+            "docker ",
+            "podman ",
+            "gpg ",
+            "systemd-",
+            "--etcd-",
+            "k3s",
+            "--leader-elect-",
+        ]
+        .iter()
+        .any(|tool| line.contains(tool))
     };
     for (path, text) in pages().iter().filter(|(path, _)| !path.ends_with("figures.md")) {
         for line in text.lines().filter(|line| !is_of_others(line)) {

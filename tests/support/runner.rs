@@ -1,10 +1,18 @@
 //! Runs programs that were built for the target of the tests, which may differ from this machine.
 
-use std::{env, ffi::OsStr, process::Command, thread};
+use std::{
+    env,
+    ffi::{OsStr, c_int},
+    process::Command,
+    thread,
+};
+
+use rustix::process::Signal;
 
 /// The program, with `SOLDER_RUNNER` before it: `SOLDER_RUNNER="qemu-arm-static -L /usr/arm-linux-gnueabihf"`. (Cargo has such a
 /// setting for the tests themselves, but the tests cannot read it.)
 pub fn command(program: impl AsRef<OsStr>) -> Command {
+    accept_stop_signals();
     let runner = env::var("SOLDER_RUNNER").unwrap_or_default();
     let mut words = runner.split_whitespace();
     match words.next() {
@@ -14,6 +22,19 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
             command.args(words).arg(program);
             command
         }
+    }
+}
+
+/// A shell ignores SIGINT in background jobs, and `nohup` ignores SIGHUP. Children would inherit that, but tests send them both.
+#[allow(unsafe_code)]
+fn accept_stop_signals() {
+    const SIG_DFL: usize = 0;
+    unsafe extern "C" {
+        fn signal(number: c_int, handler: usize) -> usize;
+    }
+    for number in [Signal::INT, Signal::HUP] {
+        // SAFETY: this installs no handler, and the tests have none for these signals.
+        unsafe { signal(number.as_raw(), SIG_DFL) };
     }
 }
 

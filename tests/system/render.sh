@@ -57,11 +57,11 @@ put site/port 8000
 put balancer/port 8100
 put services/web/hall 127.0.0.1:9001
 put hosts/printer 10.0.0.9
-"$solder" render nginx.j2 etc/web.site --check "$nginx -t" --reload "$nginx -s reload" 2>nginx.log &
+"$solder" render nginx.j2 etc/web.site --strict --check "$nginx -t" --reload "$nginx -s reload" 2>nginx.log &
 # shellcheck disable=SC2016 # for the shell of the reload
-"$solder" render haproxy.j2 etc/haproxy.cfg --check 'haproxy -c -f {}' \
+"$solder" render haproxy.j2 etc/haproxy.cfg --strict --check 'haproxy -c -f {}' \
     --reload 'haproxy -D -f etc/haproxy.cfg -p haproxy.pid -sf $(cat haproxy.pid 2>/dev/null)' 2>haproxy.log &
-"$solder" render dnsmasq.j2 etc/dnsmasq.conf --check 'dnsmasq --test -C {}' \
+"$solder" render dnsmasq.j2 etc/dnsmasq.conf --strict --check 'dnsmasq --test -C {}' \
     --reload "start-stop-daemon -K -o -R 5 -n dnsmasq; dnsmasq -R -h -x $work/dnsmasq.pid -C $work/etc/dnsmasq.conf" 2>dnsmasq.log &
 for port in 8000 8100; do eventually hall page "$port"; done
 eventually 10.0.0.9 address printer.lan
@@ -76,7 +76,8 @@ echo 'values that the checks refuse'
 put site/port 99999
 put balancer/port 99999
 put hosts/printer 10.0.0.999
-for file in web.site haproxy.cfg dnsmasq.conf; do eventually "$file stays as it was" "$solder" status; done
+for file in web.site haproxy.cfg; do eventually "$file stays as it was" "$solder" status; done
+eventually 'in the key "hosts/printer" is not an IP address' "$solder" status
 for port in 8000 8100; do eventually shed page "$port"; done
 eventually 10.0.0.9 address printer.lan
 

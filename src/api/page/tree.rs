@@ -64,7 +64,7 @@ async fn read(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listed, E
             for row in slice.rows.iter() {
                 rows += 1;
                 bytes += row.weight_bytes();
-                range.key = after(row.key);
+                range.key = KeyRange::key_after(row.key);
                 if folder.as_ref().is_some_and(|folder| row.key.starts_with(folder)) {
                     continue;
                 }
@@ -98,11 +98,6 @@ async fn read(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listed, E
             return Ok(listed);
         }
     }
-}
-
-/// The first key after this one.
-fn after(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
 }
 
 /// The folder right below the prefix in which the key lies, with its `/`.
@@ -154,7 +149,7 @@ pub(super) async fn find(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
             if finder.find(key.to_lowercase().as_bytes()).is_some() {
                 entries.push(json!({ "key": hex(row.key), "text": key }));
             }
-            next = Some(hex(after(row.key)));
+            next = Some(hex(KeyRange::key_after(row.key)));
             if entries.len() == FOUND_MAX {
                 break 'all;
             }

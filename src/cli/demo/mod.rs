@@ -25,7 +25,7 @@ use std::{
 };
 
 use async_io::Timer;
-use async_signal::{Signal, Signals};
+use async_signal::Signals;
 use clap::Args;
 use futures_lite::{StreamExt as _, future};
 use smol::channel::{Receiver, Sender, bounded};
@@ -58,8 +58,7 @@ const STOP_MAX: Duration = Duration::from_secs(30);
 pub(super) fn run(demo: Demo) -> Result<(), String> {
     let place = Place::make(demo.dir, usize::from(demo.size))?;
     // Installed before any process is started.
-    let signals = Signals::new([Signal::Int, Signal::Term, Signal::Hup])
-        .map_err(|error| format!("cannot listen to signals: {error}"))?;
+    let signals = super::child::stop_signals().map_err(|failure| failure.line.unwrap_or_default())?;
     let (says, lines) = bounded(LINES_MAX);
     let mut running = Running {
         members: Vec::new(),

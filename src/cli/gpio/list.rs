@@ -17,7 +17,7 @@ pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session)
     }
     let mut output = Output::new();
     output.columns(&rows(&overview));
-    overview.notes.iter().for_each(|note| output.line(format_args!("Note: {note}")));
+    overview.notes.iter().for_each(|note| output.single_line(format_args!("Note: {note}")));
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use futures_lite::future::{or, poll_once};
 use super::{
     At as _, Halt, Route, is_copied,
     position::{self, Position, Sample},
-    writer::Writer,
+    writer::{Writer, fits_transaction},
 };
 use crate::{
     cli::{
@@ -112,7 +112,7 @@ pub(super) async fn follow(
     }
     let opening = Changes::after(&source.client, std::slice::from_ref(range), writer.position.revision);
     let mut changes = within(PROBE_EVERY, opening).await.at(source)?;
-    let (mut repeats, mut wait) = (writer.position.events, SETTLED);
+    let (mut repeats, mut held, mut wait) = (writer.position.events, Vec::new(), SETTLED);
     while until.is_none_or(|until| writer.position.revision < until) || writer.position.events > 0 {
         let stored_at = writer.position.stored_at;
         let mut message = poll_once(changes.next()).await;
@@ -128,7 +128,7 @@ pub(super) async fn follow(
             message = or(async { Some(changes.next().await) }, silence).await;
         }
         match (message.transpose().at(source)?, until) {
-            (Some(Some(response)), _) => collect(response, &mut repeats, writer).await?,
+            (Some(Some(response)), _) => collect(response, &mut repeats, &mut held, writer).await?,
             (Some(None), _) => return writer.flush().await.map(|()| false),
             // A watch does not say that the revisions up to the last one were about other keys.
             (None, Some(until))
@@ -171,11 +171,24 @@ async fn probe(Route { source, target, range, prefix }: &Route, writer: &Writer<
     }
 }
 
-/// A revision of the source stays within one transaction if it fits. `repeats`: the first events, which the target has already.
-async fn collect(response: WatchResponse, repeats: &mut usize, writer: &mut Writer<'_>) -> Result<(), Halt> {
+/// Keeps each revision of the source within one transaction if it fits. `repeats` counts the first events that the target already has.
+/// `held` is the start of a revision that may continue in the next fragment.
+async fn collect(
+    response: WatchResponse,
+    repeats: &mut usize,
+    held: &mut Vec<(EventType, KeyValue)>,
+    writer: &mut Writer<'_>,
+) -> Result<(), Halt> {
     let newest = store::revision_of(&response.header);
-    let events: Vec<(EventType, KeyValue)> =
-        response.events.into_iter().filter_map(|Event { kind, kv, .. }| Some((kind, kv?))).collect();
+    let bytes_of =
+        |events: &[(EventType, KeyValue)]| events.iter().map(|(_, kv)| kv.key.len() + kv.value.len()).sum();
+    let mut events = std::mem::take(held);
+    events.extend(response.events.into_iter().filter_map(|Event { kind, kv, .. }| Some((kind, kv?))));
+    let last_revision = events.last().map(|(_, kv)| kv.mod_revision);
+    let start = events.partition_point(|(_, kv)| Some(kv.mod_revision) < last_revision);
+    if response.fragment && fits_transaction(events.len() - start, bytes_of(&events[start..])) {
+        *held = events.split_off(start);
+    }
     for events in events.chunk_by(|one, next| one.1.mod_revision == next.1.mod_revision) {
         let revision = events[0].1.mod_revision;
         if revision - 1 > writer.position.revision {
@@ -184,9 +197,7 @@ async fn collect(response: WatchResponse, repeats: &mut usize, writer: &mut Writ
         if newest - revision < FAR_BEHIND && events.iter().any(|(_, kv)| writer.is_collected(&kv.key)) {
             writer.flush().await?;
         }
-        writer
-            .make_room(events.len(), events.iter().map(|(_, kv)| kv.key.len() + kv.value.len()).sum())
-            .await?;
+        writer.make_room(events.len(), bytes_of(events)).await?;
         let known = events.len().min(*repeats);
         *repeats -= known;
         for (kind, kv) in &events[known..] {
@@ -199,7 +210,7 @@ async fn collect(response: WatchResponse, repeats: &mut usize, writer: &mut Writ
             writer.position.events += 1;
         }
     }
-    if let Some((_, last)) = events.last().filter(|_| !response.fragment) {
+    if let Some((_, last)) = events.last().filter(|_| !response.fragment || !held.is_empty()) {
         (writer.position.revision, writer.position.events, *repeats) = (last.mod_revision, 0, 0);
     }
     Ok(())

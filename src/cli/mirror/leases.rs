@@ -31,11 +31,19 @@ pub(super) struct Leases<'a> {
     /// Those that the target did not have.
     pub(super) granted: BTreeSet<i64>,
     looked_at: Instant,
+    /// The number of renewals that the target answers in one request.
+    batch_len: usize,
 }
 
 impl<'a> Leases<'a> {
     pub(super) fn new(route: &'a Route) -> Leases<'a> {
-        Leases { route, moved: BTreeMap::new(), granted: BTreeSet::new(), looked_at: Instant::now() }
+        Leases {
+            route,
+            moved: BTreeMap::new(),
+            granted: BTreeSet::new(),
+            looked_at: Instant::now(),
+            batch_len: RENEWALS_MAX,
+        }
     }
 
     /// Makes sure that the target has this lease. False: it has ended at the source.
@@ -106,26 +114,40 @@ impl<'a> Leases<'a> {
             .insert(id, Instant::now() + Duration::from_secs(ttl_s.clamp(0, 86_400).unsigned_abs()) / 3);
     }
 
-    async fn renew(&mut self, ids: &[i64]) -> Result<(), Halt> {
+    async fn renew(&mut self, mut ids: &[i64]) -> Result<(), Halt> {
         let target = &self.route.target;
         let time = target.client.options().command_timeout;
-        for ids in ids.chunks(RENEWALS_MAX) {
+        while !ids.is_empty() {
+            let batch = &ids[..ids.len().min(self.batch_len)];
             let body: Vec<u8> =
-                ids.iter().flat_map(|id| rpc::encode(&LeaseKeepAliveRequest { id: *id })).collect();
+                batch.iter().flat_map(|id| rpc::encode(&LeaseKeepAliveRequest { id: *id })).collect();
             let mut stream =
                 within(time, target.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &body))
                     .await
                     .at(target)?;
-            for id in ids {
-                match within(time, stream.next::<LeaseKeepAliveResponse>()).await.at(target)? {
-                    Some(answer) if answer.ttl > 0 => self.renewed(*id, answer.ttl),
-                    _ => {
+            for id in batch {
+                match within(time, stream.next::<LeaseKeepAliveResponse>()).await {
+                    Ok(Some(answer)) if answer.ttl > 0 => self.renewed(*id, answer.ttl),
+                    Ok(Some(_)) => {
                         return Err(Halt::Retry(format!(
-                            "{}: lease {id:x} has ended before the copy was complete",
+                            "{}: lease {id:x} expired before the copy was complete",
                             target.name
                         )));
                     }
+                    // etcd's gateway stops reading a request once it has begun to respond.
+                    _ if batch.len() > 1 => {
+                        self.batch_len = batch.len() / 2;
+                        break;
+                    }
+                    Ok(None) => {
+                        return Err(Halt::Retry(format!(
+                            "{}: no response to the renewal of lease {id:x}",
+                            target.name
+                        )));
+                    }
+                    Err(error) => return Err(target.halt(error)),
                 }
+                ids = &ids[1..];
             }
         }
         Ok(())

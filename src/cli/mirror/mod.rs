@@ -88,15 +88,18 @@ struct Side {
     /// As in "the source (etcd:2379)".
     name: String,
     is_remote: bool,
+    has_answered: Cell<bool>,
 }
 
 impl Side {
     fn new(role: &str, options: Options) -> Side {
         let name = format!("the {role} ({})", options.endpoints[0]);
         Side {
-            client: Client::new(Options { answer_bytes_max: ANSWER_BYTES_MAX, ..options }),
+            client: Client::new(Options { answer_bytes_max: ANSWER_BYTES_MAX, ..options })
+                .for_bulk_transfers(),
             name,
             is_remote: false,
+            has_answered: Cell::new(false),
         }
     }
 
@@ -104,7 +107,9 @@ impl Side {
         let text = error.to_string();
         let remote = if self.is_remote { &remote::ADVICE[..] } else { &[] };
         let general = [("too many operations", ": a mirror needs --max-txn-ops 128 there")];
-        let advice = remote.iter().chain(&general).find(|(cause, _)| text.contains(cause));
+        let at_first =
+            if self.is_remote && !self.has_answered.get() { &remote::ADVICE_AT_FIRST[..] } else { &[] };
+        let advice = remote.iter().chain(at_first).chain(&general).find(|(cause, _)| text.contains(cause));
         let why = format!("{}: {text}{}", self.name, advice.map_or("", |(_, advice)| advice));
         // A full store may get room, a lease can be granted again, and a new login gives a new token. Code 2 is any answer of a proxy.
         let may_pass = [store::RESOURCE_EXHAUSTED, ClientError::NOT_FOUND, 2]
@@ -128,7 +133,7 @@ trait At<T> {
 
 impl<T> At<T> for Result<T, ClientError> {
     fn at(self, side: &Side) -> Result<T, Halt> {
-        self.map_err(|error| side.halt(error))
+        self.inspect(|_| side.has_answered.set(true)).map_err(|error| side.halt(error))
     }
 }
 

@@ -31,14 +31,33 @@ pub(super) struct Arguments {
     remote_user: Option<String>,
 }
 
-/// Parts of errors, and what helps.
-pub(super) const ADVICE: [(&str, &str); 5] = [
-    ("of another CA", ": give the URL of an access, or name the CA with --remote-cacert"),
+/// Parts of error texts, and the advice for each.
+pub(super) const ADVICE: [(&str, &str); 6] = [
+    ("of another CA", ": give an access token URL, or name the CA with --remote-cacert"),
     ("CertificateRequired", ": give --remote-cert and --remote-key"),
     ("user name is empty", ": log in there with --remote-user NAME:PASSWORD"),
-    ("permission denied", ": the access, or the user of --remote-user, needs the keys of --prefix"),
-    ("answered 404", ": is it the address for clients of Solder, or of etcd 3.4 or newer?"),
+    ("permission denied", ": the access token, or the user of --remote-user, needs the keys of --prefix"),
+    (
+        "answered 404",
+        ". If this is etcd 3.4 or newer, its JSON gateway is turned off: start it with --enable-grpc-gateway=true. Otherwise check that \
+         this is the client port",
+    ),
+    (
+        "CommonName of client",
+        ". etcd's JSON gateway rejects certificates that have a common name (CN). Use one without a CN, and log in with --remote-user",
+    ),
 ];
+
+/// The same, for a cluster that has not answered yet. A gRPC server ends an HTTP/1.1 connection in one of these ways.
+pub(super) const ADVICE_AT_FIRST: [(&str, &str); 4] = [
+    ("does not speak HTTP/1.1", GRPC_ONLY),
+    ("the server closed it", GRPC_ONLY),
+    ("reset by peer", GRPC_ONLY),
+    ("NoApplicationProtocol", GRPC_ONLY),
+];
+
+const GRPC_ONLY: &str = ". If this is an etcd that serves only gRPC on this port, give the URL of its JSON gateway, which \
+                         --listen-client-http-urls sets (port 2382 in k3s)";
 
 pub(super) struct Remote {
     options: Options,
@@ -69,7 +88,8 @@ impl Remote {
         let Some(login) = &self.login else { return Ok(side) };
         let token = side.client.call(login).await.at(&side)?.token;
         Ok(Side {
-            client: Client::new(Options { authorization: Some(token), ..side.client.options().clone() }),
+            client: Client::new(Options { authorization: Some(token), ..side.client.options().clone() })
+                .for_bulk_transfers(),
             ..side
         })
     }

@@ -25,6 +25,10 @@ const CHANGES_MAX: usize = TXN_OPS_MAX - 1;
 /// The rest of a request is for the position, and for the framing of each change.
 const BYTES_MAX: usize = COMMAND_BYTES_MAX - (16 << 10);
 
+pub(super) fn fits_transaction(changes: usize, bytes: usize) -> bool {
+    changes <= CHANGES_MAX && bytes <= BYTES_MAX
+}
+
 #[derive(Clone, Copy, Default)]
 pub(super) struct Counts {
     written: usize,
@@ -99,8 +103,11 @@ impl<'a> Writer<'a> {
 
     /// Writes what is collected, unless this much more fits into the same transaction.
     pub(super) async fn make_room(&mut self, changes: usize, bytes: usize) -> Result<(), Halt> {
-        let fits = self.changes.len() + changes <= CHANGES_MAX && self.bytes + bytes <= BYTES_MAX;
-        if fits { Ok(()) } else { self.flush().await }
+        if fits_transaction(self.changes.len() + changes, self.bytes + bytes) {
+            Ok(())
+        } else {
+            self.flush().await
+        }
     }
 
     pub(super) async fn put(&mut self, kv: KeyValue, lease: i64) -> Result<(), Halt> {

@@ -15,17 +15,23 @@ use crate::{
     client::{Client, ClientError, equal},
     input,
     rpc::{
-        Compare, CompareOperand, CompareTarget, KeyValue, LeaseGrantRequest, RangeRequest, RequestOp,
-        SortOrder, SortTarget, TxnRequest,
+        Compare, CompareOperand, CompareTarget, KeyValue, LeaseGrantRequest, PutRequest, RangeRequest,
+        RequestOp, SortOrder, SortTarget, TxnRequest,
     },
     system,
-    types::{Bytes, KeyRange},
+    types::{Bytes, KeyRange, limits::KEY_BYTES_MAX},
 };
 
 pub(super) const QUEUES: &str = "queues/";
 
 /// What a try without a reason has ended by.
-pub(super) const TAKER_LOST: &str = "its taker died or was cut off";
+pub(super) const TAKER_LOST: &str = "its worker died or lost the connection";
+
+/// The value of a `taken` key without a lease, which keeps workers away from a failed job that is too large for its `failed` key.
+pub(super) const UNMOVABLE: &str = "failed";
+
+/// Other clients can write `tries` too, and a reason is copied into transactions.
+const REASON_CHARS_MAX: usize = 500;
 
 #[derive(Clone)]
 pub(in crate::cli) struct Name(pub(super) String);
@@ -53,7 +59,7 @@ impl Tries {
     pub(super) fn read(value: &[u8]) -> Tries {
         let text = String::from_utf8_lossy(value);
         let (count, why) = text.split_once(' ').unwrap_or((&text, ""));
-        Tries { count: count.trim().parse().unwrap_or(0), why: why.to_owned() }
+        Tries { count: count.trim().parse().unwrap_or(0), why: why.chars().take(REASON_CHARS_MAX).collect() }
     }
 }
 
@@ -93,7 +99,10 @@ impl Queue<'_> {
         let Some(stored) = store::get(self.client, &self.key("jobs", &id), revision).await? else {
             return Ok(None);
         };
-        let tries = store::get(self.client, &self.key("tries", &id), revision).await?.unwrap_or_default();
+        let tries = match self.can_take(&id) {
+            true => store::get(self.client, &self.key("tries", &id), revision).await?.unwrap_or_default(),
+            false => KeyValue::default(),
+        };
         // Older ones are those of another job that had this ID.
         let counted = if tries.mod_revision < stored.create_revision { &[][..] } else { &tries.value };
         Ok(Some(Job { id, stored, tries: Tries::read(counted), tries_revision: tries.mod_revision }))
@@ -136,11 +145,12 @@ impl Queue<'_> {
     }
 
     fn is_still_free(&self, job: &Job) -> Vec<Compare> {
-        vec![
-            written_at(&job.stored.key, job.stored.mod_revision),
-            written_at(&self.key("taken", &job.id), 0),
-            written_at(&self.key("tries", &job.id), job.tries_revision),
-        ]
+        let mut compare = vec![written_at(&job.stored.key, job.stored.mod_revision)];
+        if self.can_take(&job.id) {
+            compare.push(written_at(&self.key("taken", &job.id), 0));
+            compare.push(written_at(&self.key("tries", &job.id), job.tries_revision));
+        }
+        compare
     }
 
     fn is_still_held(&self, job: &Job, lease: i64) -> Vec<Compare> {
@@ -152,9 +162,51 @@ impl Queue<'_> {
         put(self.key("tries", &job.id), format!("{count} {why}").trim_end(), 0)
     }
 
-    fn to_failed(&self, job: &Job, why: &str) -> Vec<RequestOp> {
-        let failed = put(self.key("failed", &job.id), job.stored.value.clone(), 0);
-        vec![failed, delete(job.stored.key.clone()), self.note(job, job.tries.count, why)]
+    /// Tells whether a job's ID is short enough for its `taken` and `tries` keys.
+    pub(super) fn can_take(&self, id: &[u8]) -> bool {
+        self.key("taken", id).len() <= KEY_BYTES_MAX
+    }
+
+    /// `compare` starts with the condition that the job is unchanged.
+    async fn move_to_failed(&self, job: &Job, why: &str, compare: Vec<Compare>) -> Done<bool> {
+        let (mut id, space) = (job.id.clone(), KEY_BYTES_MAX.saturating_sub(self.key("failed", b"").len()));
+        let mut rest = vec![delete(job.stored.key.clone())];
+        if id.len() > space {
+            let suffix = format!("~{}", job.stored.create_revision);
+            id = [&id[..space.saturating_sub(suffix.len())], suffix.as_bytes()].concat().into();
+            rest.extend(self.can_take(&job.id).then(|| delete(self.key("tries", &job.id))));
+        }
+        rest.push(put(self.key("tries", &id), &*format!("{} {why}", job.tries.count), 0));
+        match self.move_value(compare.clone(), self.key("failed", &id), &job.stored.value, rest).await {
+            // The name `failed` is two bytes longer than `jobs`, so a job of the largest size does not fit.
+            Err(error) if is_invalid(&error) && self.can_take(&job.id) => {
+                let marker = put(self.key("taken", &job.id), UNMOVABLE, 0);
+                self.only_if(compare, vec![marker, self.note(job, job.tries.count, why)]).await
+            }
+            moved => moved,
+        }
+    }
+
+    /// Writes a value and applies `rest`, in one transaction if that fits into a request. Otherwise the value is written first, so that
+    /// an interruption loses nothing. The first comparison then guards `rest`.
+    async fn move_value(
+        &self,
+        mut compare: Vec<Compare>,
+        key: Bytes,
+        value: &Bytes,
+        rest: Vec<RequestOp>,
+    ) -> Done<bool> {
+        match self.only_if(compare.clone(), [&[put(key.clone(), value.clone(), 0)], &rest[..]].concat()).await
+        {
+            Err(error) if is_invalid(&error) => {}
+            done => return done,
+        }
+        if !self.only_if(compare.clone(), Vec::new()).await? {
+            return Ok(false);
+        }
+        self.client.put(&PutRequest { key, value: value.clone(), ..PutRequest::default() }).await?;
+        compare.truncate(1);
+        self.only_if(compare, rest).await
     }
 
     /// Takes a free job, and leaves the line of takers. The try counts from now on, because the taker may die of it.
@@ -171,7 +223,7 @@ impl Queue<'_> {
 
     /// Gives up a free job that has had all its tries.
     pub(super) async fn give_up(&self, job: &Job, why: &str) -> Done<bool> {
-        self.only_if(self.is_still_free(job), self.to_failed(job, why)).await
+        self.move_to_failed(job, why, self.is_still_free(job)).await
     }
 
     /// A job that is done is removed even if its lease has just ended.
@@ -184,7 +236,7 @@ impl Queue<'_> {
     pub(super) async fn fail(&self, job: &Job, lease: i64, why: &str, pause: Option<Duration>) -> Done<bool> {
         let (taken, noted) = (self.key("taken", &job.id), self.note(job, job.tries.count, why));
         let changes = match pause {
-            None => self.to_failed(job, why),
+            None => return self.move_to_failed(job, why, self.is_still_held(job, lease)).await,
             Some(Duration::ZERO) => vec![noted, delete(taken)],
             Some(pause) => {
                 let request = LeaseGrantRequest { ttl: input::whole_seconds(pause), id: 0 };
@@ -205,14 +257,21 @@ impl Queue<'_> {
         let id = self.id("failed", &failed.key);
         let compare =
             vec![written_at(&failed.key, failed.mod_revision), written_at(&self.key("jobs", &id), 0)];
-        self.only_if(
-            compare,
-            vec![
-                put(self.key("jobs", &id), failed.value, 0),
-                delete(failed.key),
-                delete(self.key("tries", &id)),
-            ],
-        )
-        .await
+        let rest = vec![delete(failed.key), delete(self.key("tries", &id))];
+        self.move_value(compare, self.key("jobs", &id), &failed.value, rest).await
     }
+
+    /// Makes a job available again that failed and could not be moved.
+    pub(super) async fn retry_unmovable(&self, taken: KeyValue) -> Done<bool> {
+        let changes =
+            vec![delete(taken.key.clone()), delete(self.key("tries", &self.id("taken", &taken.key)))];
+        Ok(*taken.value == *UNMOVABLE.as_bytes()
+            && self.only_if(vec![written_at(&taken.key, taken.mod_revision)], changes).await?)
+    }
+}
+
+/// The server rejects a request or a key as too large.
+fn is_invalid(error: &ClientError) -> bool {
+    const INVALID_ARGUMENT: u32 = 3;
+    store::has_code(error, INVALID_ARGUMENT)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::keys::{QUEUES, Queue, TAKER_LOST, Tries};
+use super::keys::{QUEUES, Queue, TAKER_LOST, Tries, UNMOVABLE};
 use crate::{
     cli::{
         Failure, Format, Output, Session,
@@ -62,6 +62,7 @@ pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> Result<(), Fai
 fn job(kind: &str, id: &[u8], value: &str, taker: Option<String>, tries: Tries) -> [Value; 6] {
     let state = match taker.as_deref() {
         _ if kind == "failed" => "failed",
+        Some(UNMOVABLE) => "failed",
         Some("") => "paused",
         Some(_) => "taken",
         None => "waiting",

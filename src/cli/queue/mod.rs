@@ -79,16 +79,23 @@ async fn add(queue: &Queue<'_>, value: Option<OsString>) -> Result<(), Failure> 
 }
 
 async fn retry(queue: &Queue<'_>, id: Option<String>) -> Result<(), Failure> {
-    let range = id
-        .as_ref()
-        .map_or_else(|| queue.all("failed"), |id| KeyRange::single(queue.key("failed", id.as_bytes())));
-    let (mut failed, mut count, name) = (Cursor::new(queue.client, store::at(range, 0)), 0, &queue.name);
-    while let Some(job) = failed.next().await? {
-        count += usize::from(queue.retry(job).await?);
+    let (mut count, name) = (0, &queue.name);
+    for kind in ["failed", "taken"] {
+        let range = id
+            .as_ref()
+            .map_or_else(|| queue.all(kind), |id| KeyRange::single(queue.key(kind, id.as_bytes())));
+        let mut keys = Cursor::new(queue.client, store::at(range, 0));
+        while let Some(kv) = keys.next().await? {
+            count += usize::from(if kind == "failed" {
+                queue.retry(kv).await?
+            } else {
+                queue.retry_unmovable(kv).await?
+            });
+        }
     }
     if let Some(id) = id.filter(|_| count == 0) {
         return Err(Failure::error(format_args!(
-            "{id} is no failed job of {name}: `solder queue list {name}` shows them"
+            "{id} is not a failed job of {name}. Run `solder queue list {name}` to see the jobs"
         )));
     }
     Output::new()

@@ -177,8 +177,12 @@ impl Taker<'_> {
             if is_own {
                 return Ok((job, place.lease));
             }
-            if job.tries.count >= arguments.tries {
-                let why = if job.tries.why.is_empty() { TAKER_LOST } else { &job.tries.why };
+            if job.tries.count >= arguments.tries || !queue.can_take(&job.id) {
+                let why = match job.tries.why.as_str() {
+                    _ if !queue.can_take(&job.id) => "its ID is too long",
+                    "" => TAKER_LOST,
+                    why => why,
+                };
                 if insist(async || queue.give_up(&job, why).await).await? {
                     tell!("{}", self.failure(&job, why, None));
                 }
@@ -226,7 +230,10 @@ impl Taker<'_> {
     fn failure(&self, job: &Job, why: &str, pause: Option<Duration>) -> String {
         let next = match pause {
             Some(pause) => format!("it comes back in {}", go::duration(pause)),
-            None => format!("it is put aside until `solder queue retry {}`", self.queue.name),
+            None => format!(
+                "it was moved to the failed jobs. Run `solder queue retry {}` to try it again",
+                self.queue.name
+            ),
         };
         format!("job {} failed in try {} ({why}): {next}", job.id.escape_ascii(), job.tries.count)
     }

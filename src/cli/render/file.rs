@@ -10,8 +10,12 @@
 //! ```
 //!
 //! Going back needs no free space.
+//!
+//! A mount point cannot be replaced, and a container keeps the inode that it has mounted. Such a file is overwritten instead. It may be
+//! partial for a moment, and after a power cut until the old file is put back.
 
 use std::{
+    cell::Cell,
     ffi::OsString,
     fs::{self, File, OpenOptions},
     io::{self, ErrorKind, Write as _},
@@ -34,11 +38,22 @@ const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 pub(super) struct Target {
     path: PathBuf,
     commands: Commands,
+    in_place: bool,
+    next_reload_at: Cell<Instant>,
 }
 
 impl Target {
-    pub(super) fn new(path: PathBuf, commands: Commands) -> Target {
-        Target { path: std::path::absolute(&path).unwrap_or(path), commands }
+    pub(super) fn new(path: PathBuf, commands: Commands, in_place: bool) -> Target {
+        Target {
+            path: std::path::absolute(&path).unwrap_or(path),
+            commands,
+            in_place,
+            next_reload_at: Cell::new(Instant::now()),
+        }
+    }
+
+    pub(super) fn next_reload_at(&self) -> Instant {
+        self.next_reload_at.get()
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -64,7 +79,7 @@ impl Target {
     async fn open(&self, longest_wait: Duration) -> Result<Place, String> {
         let begun = Instant::now();
         let place = loop {
-            match Place::lock(self.path.clone()) {
+            match Place::lock(self.path.clone(), self.in_place) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock && begun.elapsed() < longest_wait => {
                     Timer::after(LOCK_POLL).await
                 }
@@ -108,17 +123,26 @@ impl Target {
         place.swap().map_err(unwritable)?;
         self.run(check.filter(|_| early.is_none())).await?;
         *needs_reload = true;
-        self.run(self.commands.reload.as_deref()).await?;
+        self.reload().await?;
         place.accept().map_err(unwritable)
     }
 
     /// Reloads if the program may run with another text than the file has.
     async fn settle(&self, place: &Place) -> Result<(), String> {
         if place.reload.exists() {
-            self.run(self.commands.reload.as_deref()).await?;
+            self.reload().await?;
             remove(&place.reload).map_err(|error| self.unwritable(&error))?;
         }
         Ok(())
+    }
+
+    /// Does not wait, because the reload that restores the old file is urgent. Each reload postpones the next change instead.
+    async fn reload(&self) -> Result<(), String> {
+        let Commands { reload: Some(line), min_interval, .. } = &self.commands else { return Ok(()) };
+        let result = self.run(Some(line)).await;
+        let start = self.next_reload_at.get().max(Instant::now());
+        self.next_reload_at.set(start.checked_add(*min_interval).unwrap_or(start));
+        result
     }
 
     async fn run(&self, line: Option<&str>) -> Result<(), String> {
@@ -134,7 +158,7 @@ impl Target {
             ErrorKind::WouldBlock => {
                 ": another program, such as a `solder render` in its reload, has locked the folder"
             }
-            ErrorKind::NotFound => ": make its folder first",
+            ErrorKind::NotFound => ": create its directory first",
             _ => "",
         };
         format!("cannot write {}: {}{advice}", self.path.display(), go::reason(error))
@@ -153,10 +177,11 @@ struct Place {
     old: PathBuf,
     none: PathBuf,
     reload: PathBuf,
+    in_place: bool,
 }
 
 impl Place {
-    fn lock(mut file: PathBuf) -> io::Result<Place> {
+    fn lock(mut file: PathBuf, in_place: bool) -> io::Result<Place> {
         // As the kernel's limit. A link stays a link, also if its target does not exist yet.
         const LINKS_MAX: usize = 40;
         for _ in 0..LINKS_MAX {
@@ -166,26 +191,24 @@ impl Place {
         }
         let is_special = fs::symlink_metadata(&file).is_ok_and(|found| !found.is_file());
         let (Some(parent), Some(name), false) = (file.parent(), file.file_name(), is_special) else {
-            return Err(io::Error::other("it is no ordinary file. With - in its place, the text is printed"));
+            return Err(io::Error::other("it is not a regular file. Use - to print the text"));
         };
         let folder = File::open(parent)?;
         flock(&folder, FlockOperation::NonBlockingLockExclusive)?;
         let [new, old, none, reload] = ["new", "old", "none", "reload"].map(|kind| {
             parent.join(OsString::from_iter([".".as_ref(), name, ".solder-".as_ref(), kind.as_ref()]))
         });
-        Ok(Place { folder, file, new, old, none, reload })
+        Ok(Place { folder, file, new, old, none, reload, in_place })
     }
 
     /// Keeps the old file, and writes the new one beside it.
     fn prepare(&self, text: &[u8]) -> io::Result<()> {
-        match fs::hard_link(&self.file, &self.old) {
-            Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::NotFound => mark(&self.none)?,
-            // FAT, as in /boot, has no links.
-            Err(_) => {
-                self.write_new(&fs::read(&self.file)?)?;
-                system::rename(&self.new, &self.old)?;
-            }
+        if !self.file.try_exists()? {
+            mark(&self.none)?;
+        } else if self.in_place || fs::hard_link(&self.file, &self.old).is_err() {
+            // Links do not work across mounts or on FAT, as in /boot.
+            self.write_new(&fs::read(&self.file)?)?;
+            system::rename(&self.new, &self.old)?;
         }
         self.write_new(text)
     }
@@ -196,7 +219,9 @@ impl Place {
         let mut new = OpenOptions::new().write(true).create_new(true).mode(mode).open(&self.new)?;
         new.write_all(text)?;
         if let Some(before) = before {
-            fchown(&new, Some(before.uid()), Some(before.gid()))?;
+            // A file that is overwritten keeps its owner anyway.
+            fchown(&new, Some(before.uid()), Some(before.gid()))
+                .or_else(|error| if self.in_place { Ok(()) } else { Err(error) })?;
             new.set_permissions(before.permissions())?;
         }
         new.sync_all()
@@ -205,7 +230,27 @@ impl Place {
     fn swap(&self) -> io::Result<()> {
         mark(&self.reload)?;
         self.folder.sync_all()?;
-        system::rename(&self.new, &self.file)
+        self.take_content_of(&self.new)
+    }
+
+    /// Moves `source` onto the file. If the file cannot or must not be replaced, it is overwritten.
+    fn take_content_of(&self, source: &Path) -> io::Result<()> {
+        if !self.in_place || !self.file.exists() {
+            match system::rename(source, &self.file) {
+                Err(error) if error.kind() == ErrorKind::ResourceBusy => {}
+                // If both are names of one file, a rename leaves both.
+                renamed => return renamed.and_then(|()| remove(source).map(drop)),
+            }
+        }
+        let text = fs::read(source)?;
+        // A read-only mount must not keep a failed change from being undone.
+        if fs::read(&self.file)? != text {
+            let mut file = OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(&self.file)?;
+            file.write_all(&text)?;
+            file.set_len(text.len() as u64)?;
+            file.sync_all()?;
+        }
+        remove(source).map(drop)
     }
 
     fn accept(&self) -> io::Result<()> {
@@ -219,9 +264,7 @@ impl Place {
     fn undo(&self) -> io::Result<bool> {
         remove(&self.new)?;
         if self.old.exists() {
-            system::rename(&self.old, &self.file)?;
-            // Before the swap both are names of one file, and a rename leaves them.
-            remove(&self.old)?;
+            self.take_content_of(&self.old)?;
         } else if self.none.exists() {
             remove(&self.file)?;
             self.folder.sync_all()?;
@@ -253,11 +296,14 @@ mod tests {
 
     #[test]
     fn a_change_that_ends_after_any_step_is_undone_unless_it_was_accepted() {
-        for (old, steps) in
-            [None, Some("old")].into_iter().flat_map(|old| (1..=3).map(move |steps| (old, steps)))
+        let cases = [None, Some("old"), Some("older and longer")]
+            .into_iter()
+            .flat_map(|old| [(old, false), (old, true)]);
+        for (old, in_place, steps) in
+            cases.flat_map(|(old, in_place)| (1..=3).map(move |steps| (old, in_place, steps)))
         {
             let folder = tempfile::tempdir().expect("a directory");
-            let place = Place::lock(folder.path().join("site.conf")).expect("a lock");
+            let place = Place::lock(folder.path().join("site.conf"), in_place).expect("a lock");
             old.into_iter().for_each(|old| fs::write(&place.file, old).expect("room"));
             let all = [|place: &Place| place.prepare(b"new"), Place::swap, Place::accept];
             all[..steps].iter().for_each(|step| step(&place).expect("room"));

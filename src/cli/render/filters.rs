@@ -1,17 +1,41 @@
-//! The filters of templates: those that read the text of a key as something else, and those that write a value for a kind of file.
+//! Filters that convert, validate or quote a value.
+
+use std::net::IpAddr;
 
 use minijinja::{
     Environment, Error, ErrorKind, State, Value, filters,
     value::{Kwargs, ValueKind},
 };
 
-use super::quote;
+use super::{functions::Data, missing, quote};
 use crate::input;
 
 /// The beginning of a value that a message repeats.
 const SHOWN_LETTERS: usize = 40;
 
-pub(super) fn add(jinja: &mut Environment<'_>) {
+/// The name of a validating filter, what it accepts, and its test.
+type Validator = (&'static str, &'static str, fn(&str) -> bool);
+
+const VALIDATORS: [Validator; 3] = [
+    ("word", "a single word of letters, digits and -_.:", is_word),
+    ("address", "an IP address", |text| text.parse::<IpAddr>().is_ok()),
+    ("hostname", "a host name", is_hostname),
+];
+
+pub(super) fn add(jinja: &mut Environment<'_>, data: &Data) {
+    for (name, wanted, is_valid) in VALIDATORS {
+        let (data, lines) = (data.clone(), data.lines.clone());
+        jinja.add_filter(name, move |value: &Value| {
+            let text = defined(value)?.to_string();
+            if is_valid(trim(&text)) {
+                return Ok(trim(&text).to_owned());
+            }
+            let origin = data.reader().origin_of(&text).map(|origin| format!(" in {origin}"));
+            Err(wrong(format!("{:?}{} is not {wanted}", shown(&text), origin.unwrap_or_default())))
+        });
+        jinja.add_test(name, move |value: &Value| is_valid(trim(&lines.plain(value).to_string())));
+    }
+    jinja.add_filter("raw", |value: &Value| defined(value).cloned());
     jinja.add_filter(
         "int",
         |state: &State, value: &Value, default: Option<Value>, base: Option<u32>, named: Kwargs| {
@@ -22,8 +46,6 @@ pub(super) fn add(jinja: &mut Environment<'_>) {
         to_number(value, |value| filters::float(state, value, default, named))
     });
     jinja.add_filter("bool", to_bool);
-    jinja.add_function("json", from_json);
-    jinja.add_filter("from_json", from_json);
     for name in ["json", "to_json", "tojson"] {
         jinja.add_filter(name, to_json);
     }
@@ -31,7 +53,38 @@ pub(super) fn add(jinja: &mut Environment<'_>) {
         to_json(value, named).map(|json| quote::yaml(&json))
     });
     jinja.add_filter("shell", |value: &Value| defined(value).map(|value| quote::shell(&value.to_string())));
-    jinja.add_filter("ini", |value: &Value| defined(value).map(|value| quote::ini(&value.to_string())));
+    for (name, quote) in [("ini", quote::ini as fn(&str) -> _), ("systemd", quote::systemd)] {
+        let data = data.clone();
+        jinja.add_filter(name, move |value: &Value| {
+            let text = defined(value)?.to_string();
+            quote(&text).map_err(|char: char| {
+                let origin = data.reader().origin_of(&text).unwrap_or_else(|| "the value".to_owned());
+                wrong(format!("{origin} contains {char:?}, which `{name}` cannot write. Remove it, for example with `trim`"))
+            })
+        });
+    }
+}
+
+/// No common config format gives these characters a meaning within a word.
+pub(super) fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|char| char.is_alphanumeric() || "-_.:".contains(char))
+}
+
+/// The limits are those of DNS. Underscores are allowed, because service records and many LANs use them.
+fn is_hostname(text: &str) -> bool {
+    let is_label = |label: &str| {
+        let has_valid_bytes = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        has_valid_bytes && (1..=63).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-')
+    };
+    text.len() <= 253 && text.split('.').all(is_label)
+}
+
+fn trim(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim()
+}
+
+fn shown(text: &str) -> String {
+    text.chars().take(SHOWN_LETTERS).collect()
 }
 
 pub(super) fn wrong(why: String) -> Error {
@@ -46,17 +99,13 @@ pub(super) fn defined(value: &Value) -> Result<&Value, Error> {
         match value.kind() {
             _ if depth > DEPTH_MAX => Err(wrong("a value is nested too deeply".to_owned())),
             ValueKind::Undefined => Err(ErrorKind::UndefinedError.into()),
+            _ if missing::is_used_missing(value) => Err(ErrorKind::UndefinedError.into()),
             ValueKind::Seq => value.try_iter()?.try_for_each(|item| check(&item, depth + 1)),
             ValueKind::Map => value.try_iter()?.try_for_each(|key| check(&value.get_item(&key)?, depth + 1)),
             _ => Ok(()),
         }
     }
     check(value, 0).map(|()| value)
-}
-
-fn from_json(text: &Value) -> Result<Value, Error> {
-    serde_json::from_str(defined(text)?.to_string().trim_start_matches('\u{feff}'))
-        .map_err(|error| wrong(format!("the value is no JSON: {error}")))
 }
 
 /// With `indent=`, each part has a line.
@@ -81,13 +130,11 @@ fn to_bool(value: &Value) -> Result<bool, Error> {
 
 /// A value that was put from a pipe or a file ends with a line break. The engine's filters would refuse it, or silently take their default.
 fn to_number(value: &Value, convert: impl FnOnce(&Value) -> Result<Value, Error>) -> Result<Value, Error> {
-    let Some(text) = value.as_str() else { return convert(value) };
+    let Some(text) = defined(value)?.as_str() else { return convert(value) };
     // A sensor's "nan" would become 0.
     let number = Some(input::bare(text)).filter(|text| text.parse().ok().is_none_or(f64::is_finite));
     convert(&number.unwrap_or_default().into()).map_err(|error| match error.kind() {
-        ErrorKind::InvalidOperation => {
-            wrong(format!("{:?} is no number", text.chars().take(SHOWN_LETTERS).collect::<String>()))
-        }
+        ErrorKind::InvalidOperation => wrong(format!("{:?} is not a number", shown(text))),
         _ => error,
     })
 }

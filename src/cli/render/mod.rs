@@ -6,16 +6,21 @@
 //!        +------------- a key that was read changes, or the template does ------------------------+
 //! ```
 //!
-//! `template` makes the text from what `reader` reads, with `filters` and `quote`. `file` replaces the file, and runs commands by `shell`.
+//! `template` renders the text. Its `functions` get keys from the `reader`, and its `filters` validate and `quote` them. `missing` and
+//! `lines` reject output that lacks a key or has injected lines. `file` replaces the file, and runs commands with `shell`.
 
 mod file;
 mod filters;
+mod functions;
+mod lines;
+mod missing;
 mod quote;
 mod reader;
 mod shell;
 mod template;
 
 use std::{
+    collections::BTreeSet,
     fs,
     future::pending,
     path::{Path, PathBuf},
@@ -57,7 +62,13 @@ pub(super) struct Arguments {
     file: PathBuf,
     #[command(flatten)]
     commands: Commands,
-    /// Write the file once and end. The exit status is 1 if the template, the check or the reload fails.
+    /// Reject line breaks from stored data even in a value that stands alone on its line, unless it has a filter such as `raw`.
+    #[arg(long)]
+    strict: bool,
+    /// Overwrite the file instead of replacing it, so that a container that mounts it sees changes. Readers may see a partial file.
+    #[arg(long)]
+    in_place: bool,
+    /// Write the file once and exit. The exit status is 1 if the template, the check or the reload fails.
     #[arg(long)]
     once: bool,
     /// Wait a random time, at most TIME, after a change, so that many boards do not reload at once.
@@ -73,16 +84,21 @@ struct Commands {
     /// A shell command that makes the program read the file.
     #[arg(long, value_name = "COMMAND")]
     reload: Option<String>,
-    /// Time after which a check or reload is killed, and has failed.
+    /// Minimum time between two reloads. The default stays within systemd's limit of five starts in ten seconds.
+    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = values::time)]
+    min_interval: Duration,
+    /// Kill a check or reload that takes longer than this.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = values::some_time)]
     time_limit: Duration,
 }
 
 pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
-    let Arguments { template, file, commands, once, splay } = arguments;
+    let Arguments { template, file, commands, strict, in_place, once, splay } = arguments;
     let client = &session.client;
     if ["-", "/dev/stdout"].map(Path::new).contains(&&*file) {
-        let text = template::render(&template, client).await.into_text()?;
+        let rendered = template::render(&template, strict, client).await;
+        warn(&rendered.reads, &BTreeSet::new());
+        let text = rendered.into_text()?;
         Output::new().bytes(&text);
         return Ok(());
     }
@@ -92,14 +108,15 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         return Err(Failure::bad_arguments("the file would replace its own template: name another one"));
     }
     let is_checked_in_place = commands.check.as_ref().is_some_and(|check| !check.contains("{}"));
-    let target = Target::new(file, commands);
+    let target = Target::new(file, commands, in_place);
     // Each attempt begins with the same step, and reports its errors.
     let _ = target.recover().await;
     // At a boot, programs that read the file wait for this. Without systemd there is nothing to tell.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     if once {
         Timer::after(chance(splay)).await;
-        let rendered = template::render(&template, client).await;
+        let rendered = template::render(&template, strict, client).await;
+        warn(&rendered.reads, &BTreeSet::new());
         // A signal must not leave a file that was not checked.
         let _signals = child::stop_signals()?;
         let (revision, text) = (rendered.reads.revision, rendered.into_text());
@@ -114,7 +131,11 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     }
     let trouble = Trouble::new(&format!("render {}", target.path().display()));
     let mut keeper = Keeper { target, trouble: &trouble, failed: None, is_first: true };
-    or(keeper.run(&template, splay, client), trouble.publish(client)).await
+    or(keeper.run(&template, strict, splay, client), trouble.publish(client)).await
+}
+
+fn warn(reads: &Reads, already_printed: &BTreeSet<String>) {
+    reads.warnings.difference(already_printed).for_each(|warning| tell!("Warning: {warning}"));
 }
 
 struct Keeper<'a> {
@@ -135,14 +156,17 @@ impl Keeper<'_> {
     async fn run(
         &mut self,
         template: &Path,
+        is_strict: bool,
         splay: Option<Duration>,
         client: &Client,
     ) -> Result<(), Failure> {
         let mut signals = child::stop_signals()?;
-        let mut backoff = RECONNECT;
+        let (mut backoff, mut warnings) = (RECONNECT, BTreeSet::new());
         loop {
             let saved = saved_at(template);
-            let Rendered { text, reads } = template::render(template, client).await;
+            let Rendered { text, reads } = template::render(template, is_strict, client).await;
+            warn(&reads, &warnings);
+            warnings.clone_from(&reads.warnings);
             self.attempt(text, reads.revision).await;
             let pause = match &reads.error {
                 Some(error) if store::may_pass(error) => backoff.next_pause(),
@@ -164,6 +188,8 @@ impl Keeper<'_> {
                 if or(keys_changed(client, &reads), unchanged).await {
                     Timer::after(chance(splay)).await;
                 }
+                // Waiting before the next render lets one reload cover all changes until then.
+                Timer::at(self.target.next_reload_at()).await;
                 false
             };
             if or(async { signals.next().await.is_some() }, is_stopped).await {
@@ -188,7 +214,7 @@ impl Keeper<'_> {
                 }
             }
             Err(why) => {
-                self.trouble.set(format!("{why}. It is tried again"));
+                self.trouble.set(format!("{why}. Retrying"));
                 self.failed = Some(Failed { text, retry_at: Instant::now() + backoff.next_pause(), backoff });
             }
         }

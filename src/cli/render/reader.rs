@@ -1,6 +1,6 @@
 //! Reads what a template asks for, all at one revision, and remembers it for the watch. It blocks, so it runs on the template's thread.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_io::block_on;
 
@@ -10,6 +10,7 @@ use crate::{
         store::{self, Cursor},
     },
     client::{Client, ClientError},
+    rpc::MemberListRequest,
     types::{Bytes, KeyRange},
 };
 
@@ -28,8 +29,8 @@ pub(super) struct Reads {
     /// 0: nothing was read.
     pub(super) revision: i64,
     pub(super) error: Option<ClientError>,
-    /// Keys that do not exist, and have got no default.
-    pub(super) missing: Vec<String>,
+    /// Items that were skipped, and why.
+    pub(super) warnings: BTreeSet<String>,
 }
 
 pub(super) struct Reader {
@@ -37,12 +38,20 @@ pub(super) struct Reader {
     values: BTreeMap<Bytes, Bytes>,
     bytes: usize,
     own: Option<serde_json::Value>,
+    members: Option<Vec<String>>,
     pub(super) reads: Reads,
 }
 
 impl Reader {
     pub(super) fn new(client: Client) -> Reader {
-        Reader { client, values: BTreeMap::new(), bytes: 0, own: None, reads: Reads::default() }
+        Reader {
+            client,
+            values: BTreeMap::new(),
+            bytes: 0,
+            own: None,
+            members: None,
+            reads: Reads::default(),
+        }
     }
 
     pub(super) fn get(&mut self, key: &str) -> Result<Option<String>, String> {
@@ -52,8 +61,15 @@ impl Reader {
         self.values.get(&Bytes::from(key)).map(|value| text(key.as_bytes(), value)).transpose()
     }
 
-    /// The keys below a prefix, without it.
-    pub(super) fn below(&mut self, prefix: &str) -> Result<Vec<(String, String)>, String> {
+    /// The names and values of the keys under a prefix. The names do not include the prefix.
+    pub(super) fn texts_below(&mut self, prefix: &str) -> Result<Vec<(String, String)>, String> {
+        self.below(prefix)?
+            .iter()
+            .map(|(key, value)| Ok((text(key, &key[prefix.len()..])?, text(key, value)?)))
+            .collect()
+    }
+
+    pub(super) fn below(&mut self, prefix: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
         let range = KeyRange::prefix(prefix.as_bytes());
         if !self.reads.ranges.iter().any(|read| read.overlap(&range).as_ref() == Some(&range)) {
             self.read(range)?;
@@ -62,7 +78,37 @@ impl Reader {
             .values
             .range(Bytes::from(prefix)..)
             .take_while(|(key, _)| key.starts_with(prefix.as_bytes()));
-        found.map(|(key, value)| Ok((text(key, &key[prefix.len()..])?, text(key, value)?))).collect()
+        Ok(found.map(|(key, value)| (key.clone(), value.clone())).collect())
+    }
+
+    /// Tells whether a member has this name. A client that may not list members gets `false`.
+    pub(super) fn is_member(&mut self, name: &str) -> bool {
+        let list =
+            || block_on(self.client.member_list(&MemberListRequest::default())).map(|list| list.members);
+        let names = || list().into_iter().flatten().map(|member| member.name).collect();
+        self.members.get_or_insert_with(names).iter().any(|member| member == name)
+    }
+
+    /// Names the keys that a string probably came from, for a message.
+    pub(super) fn origin_of(&self, string: &str) -> Option<String> {
+        let quoted = serde_json::Value::from(string).to_string();
+        let is_in_json = |value| {
+            serde_json::from_slice::<serde_json::Value>(value)
+                .is_ok_and(|json| json.to_string().contains(&quoted))
+        };
+        let bytes = string.as_bytes();
+        let ranked = self.values.iter().filter_map(|(key, value)| match () {
+            () if **value == *bytes || !bytes.is_empty() && key.ends_with(bytes) => Some((0, key)),
+            () if is_in_json(value) => Some((1, key)),
+            () => [key, value]
+                .iter()
+                .any(|text| memchr::memmem::find(text, bytes).is_some())
+                .then_some((2, key)),
+        });
+        let ranked = Vec::from_iter(ranked);
+        let best = ranked.iter().map(|(rank, _)| *rank).min()?;
+        let keys = ranked.iter().filter(|(rank, _)| *rank == best).take(3).map(|(_, key)| go::quote(key));
+        Some(format!("the key {}", Vec::from_iter(keys).join(" or ")))
     }
 
     /// What the board that is asked says of itself.
@@ -111,6 +157,5 @@ impl Reads {
 }
 
 fn text(key: &[u8], bytes: &[u8]) -> Result<String, String> {
-    String::from_utf8(bytes.to_vec())
-        .map_err(|_| format!("the key {} holds bytes that are no UTF-8 text", go::quote(key)))
+    String::from_utf8(bytes.to_vec()).map_err(|_| format!("the key {} is not valid UTF-8", go::quote(key)))
 }

@@ -16,7 +16,6 @@ mod remarks;
 
 use std::path::{Path, PathBuf};
 
-use async_signal::{Signal, Signals};
 use clap::Args;
 use rustix::fs::{Access, access};
 
@@ -78,7 +77,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         choice.ask_early(&client)?;
     }
     // A connection that is lost, or an impatient operator, does not leave the board without its service.
-    let _heard = Signals::new([Signal::Hup, Signal::Int, Signal::Term]);
+    let _heard = super::child::stop_signals();
     let mut restoring =
         Restore { file, unit: &unit, settings: &settings, looked: &looked, saved_ca, owner, aside: None };
     let done = restoring.run(&choice, &client);

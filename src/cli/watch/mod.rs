@@ -12,7 +12,7 @@ use futures_lite::FutureExt as _;
 use self::hook::{Hook, OnFailure};
 use super::{Answer, Failure, Output, Session, Status, bytes, go, values};
 use crate::{
-    client::Watch,
+    client::{ClientError, Watch},
     rpc::{WatchCreateRequest, WatchResponse},
     types::{AuthError, KeyRange},
 };
@@ -183,18 +183,23 @@ struct Follower<'a> {
 impl Follower<'_> {
     /// Prints the next message and lets the command run.
     async fn step(&mut self, session: &Session) -> Result<WatchResponse, Failure> {
+        let response = self.next().await??;
+        self.tell(response, session).await
+    }
+
+    /// Runs scheduled commands until the watch has a result. The outer error is that of a command.
+    async fn next(&mut self) -> Result<Result<WatchResponse, ClientError>, Failure> {
         loop {
-            let message = async { self.watch.next().await.map(Some) };
             let due = async {
                 self.hook.due().await;
-                Ok(None)
+                None
             };
-            let Some(mut response) = due.or(message).await? else {
+            let Some(mut result) = due.or(async { Some(self.watch.next().await) }).await else {
                 self.hook.run().await?;
                 continue;
             };
-            response.events.truncate(self.events_max);
-            return self.tell(response, session).await;
+            result.iter_mut().for_each(|response| response.events.truncate(self.events_max));
+            return Ok(result);
         }
     }
 

@@ -3,7 +3,7 @@
 //! ```text
 //!   read at revision R --differences to the last run--> command     watch from R + 1 --events--> command
 //!        ^                                                                |
-//!        +---------------- history was compacted before it was read ------+
+//!        +----------- history was compacted, or the cluster restored -----+
 //! ```
 //!
 //! No change is missed or handled twice, because the revision at which each key was last handled is remembered. So a board that
@@ -16,12 +16,12 @@ use async_io::Timer;
 use super::{Follower, canceled};
 use crate::{
     cli::{Failure, Session, backoff::RECONNECT, store},
-    client::ClientError,
+    client::{ClientError, Seen},
     rpc::{
         Event, EventType, KeyValue, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
         WatchResponse,
     },
-    types::Bytes,
+    types::{Bytes, KeyRange},
 };
 
 /// This many of the largest values fit into a small board's memory.
@@ -39,11 +39,20 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let mut known = Known::new();
     loop {
-        let revision = tell_present(&request, &mut known, &mut follower, session).await?;
+        let (revision, seen) = tell_present(&request, &mut known, &mut follower, session).await?;
         let request = WatchCreateRequest { start_revision: revision + 1, ..request.clone() };
-        follower.watch = session.client.watch(request).patient(say_lost);
+        follower.watch = session.client.watch(request).after(seen).patient(say_lost);
         loop {
-            let response = follower.step(session).await?;
+            let response = match follower.next().await? {
+                Ok(response) => follower.tell(response, session).await?,
+                Err(error) if store::has_code(&error, ClientError::HISTORY_CHANGED) => {
+                    tell!("{error}");
+                    // Equal revisions no longer mean equal values.
+                    known.values_mut().for_each(|revision| *revision = 0);
+                    break;
+                }
+                Err(error) => return Err(error.into()),
+            };
             note(&mut known, &response);
             match response {
                 response if response.canceled && response.compact_revision > 0 => break,
@@ -66,13 +75,13 @@ fn note(known: &mut Known, response: &WatchResponse) {
     }
 }
 
-/// Handles all keys that differ from `known`. Returns the revision that was read.
+/// Handles all keys that differ from `known`. Returns the revision that was read, and evidence of its history.
 async fn tell_present(
     request: &WatchCreateRequest,
     known: &mut Known,
     follower: &mut Follower<'_>,
     session: &Session,
-) -> Result<i64, Failure> {
+) -> Result<(i64, Seen), Failure> {
     let all = RangeRequest {
         key: request.key.clone(),
         range_end: request.range_end.clone(),
@@ -81,7 +90,7 @@ async fn tell_present(
     };
     // Keys that still exist move from `known` to `present`, page by page.
     let (mut range, mut first, mut present) = (all.clone(), None, Known::new());
-    let mut backoff = None;
+    let (mut backoff, mut seen) = (None, Seen::default());
     loop {
         let page = match read(&range, session).await {
             Ok(page) => page,
@@ -98,6 +107,7 @@ async fn tell_present(
             }
             Err(error) => return Err(error.into()),
         };
+        seen.note(page.header.as_ref(), page.kvs.iter());
         let header = first.get_or_insert(page.header.unwrap_or_default()).clone();
         let last = page.kvs.last().map(|kv| kv.key.clone());
         for kv in page.kvs {
@@ -109,14 +119,14 @@ async fn tell_present(
         }
         if let Some(last) = last.filter(|_| page.more) {
             range.revision = header.revision;
-            range.key = [&last[..], b"\0"].concat().into();
+            range.key = KeyRange::key_after(&last);
             continue;
         }
         for key in std::mem::replace(known, present).into_keys() {
             let kv = KeyValue { key, mod_revision: header.revision, ..KeyValue::default() };
             follower.tell(event(&header, EventType::Delete, kv), session).await?;
         }
-        return Ok(header.revision);
+        return Ok((header.revision, seen));
     }
 }
 

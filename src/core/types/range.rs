@@ -42,6 +42,15 @@ impl KeyRange {
         KeyRange::new(b"\0", b"\0")
     }
 
+    /// The first valid key after `key`, where the next page of a range starts. A key of the maximum length cannot be extended.
+    pub fn key_after(key: &[u8]) -> Bytes {
+        if key.len() == super::limits::KEY_BYTES_MAX && key.iter().any(|byte| *byte != 0xff) {
+            KeyRange::prefix(key).range_end
+        } else {
+            [key, b"\0"].concat().into()
+        }
+    }
+
     /// All keys that start with `prefix`. An empty prefix means all keys.
     pub fn prefix(prefix: &[u8]) -> KeyRange {
         match prefix.iter().rposition(|&byte| byte != 0xff) {

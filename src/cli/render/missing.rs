@@ -1,0 +1,95 @@
+//! Makes a missing key an error, unless the template handles that very key.
+//!
+//! The engine's undefined values have no identity, and some filters take them for empty strings. So `get` returns a placeholder. It
+//! counts as a problem until it reaches `default` or `is defined`, and again whenever it is used in another way.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use minijinja::{
+    Environment, Value,
+    value::{Object, ObjectRepr},
+};
+
+/// The number of problems for each missing key. The reader limits the number of keys.
+#[derive(Clone, Debug, Default)]
+pub(super) struct MissingKeys(Arc<Mutex<BTreeMap<String, usize>>>);
+
+impl MissingKeys {
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
+        self.0.lock().expect("one thread uses it")
+    }
+
+    pub(super) fn placeholder(&self, key: &str) -> Value {
+        let missing = Missing { all: self.clone(), key: key.to_owned(), is_handled: AtomicBool::new(false) };
+        missing.count(1);
+        Value::from_object(missing)
+    }
+
+    /// The missing keys that the template has not handled.
+    pub(super) fn unhandled(&self) -> Vec<String> {
+        self.counts().iter().filter(|(_, count)| **count > 0).map(|(key, _)| key.clone()).collect()
+    }
+}
+
+#[derive(Debug)]
+struct Missing {
+    all: MissingKeys,
+    key: String,
+    is_handled: AtomicBool,
+}
+
+impl Missing {
+    fn count(&self, change: isize) {
+        let mut counts = self.all.counts();
+        let count = counts.entry(self.key.clone()).or_default();
+        *count = count.saturating_add_signed(change);
+    }
+}
+
+impl Object for Missing {
+    fn repr(self: &Arc<Self>) -> ObjectRepr {
+        ObjectRepr::Plain
+    }
+
+    fn is_true(self: &Arc<Self>) -> bool {
+        self.count(1);
+        false
+    }
+
+    fn render(self: &Arc<Self>, _: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.count(1);
+        Ok(())
+    }
+}
+
+/// Tells whether the value is a missing key, and counts that as a use.
+pub(super) fn is_used_missing(value: &Value) -> bool {
+    value.downcast_object_ref::<Missing>().inspect(|missing| missing.count(1)).is_some()
+}
+
+/// Tells whether the value is undefined or a missing key, which now counts as handled.
+fn handle(value: &Value) -> bool {
+    let Some(missing) = value.downcast_object_ref::<Missing>() else { return value.is_undefined() };
+    if !missing.is_handled.swap(true, Ordering::Relaxed) {
+        missing.count(-1);
+    }
+    true
+}
+
+pub(super) fn add_defaults(jinja: &mut Environment<'_>) {
+    for name in ["default", "d"] {
+        jinja.add_filter(name, |value: &Value, rest: &[Value]| {
+            let is_replaced = handle(value) || rest.get(1).is_some_and(Value::is_true) && !value.is_true();
+            if is_replaced { rest.first().cloned().unwrap_or_else(|| "".into()) } else { value.clone() }
+        });
+    }
+    jinja.add_test("undefined", handle);
+    jinja.add_test("defined", |value: &Value| !handle(value));
+}
