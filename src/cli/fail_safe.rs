@@ -19,7 +19,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let settings = service_settings([
         ("config-file", arguments.config_file.clone()),
         ("data-dir", arguments.data_dir.clone()),
-    ])?;
+    ])
+    .inspect_err(|_| tell!("Warning: no output was switched, so some may still be on. Correct the config file, and run this again."))?;
     let Some(devices) = &settings.devices else { return Ok(()) };
     let data_dir = settings.data_dir.display();
     if is_in_use(&settings.data_dir) {
@@ -36,6 +37,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     for (name, result) in drive_to_safe_levels(devices, &settings.data_dir) {
         match result {
             Ok(level) => Output::new().line(format_args!("{name} is {level}")),
+            Err(error) if !devices.devices.contains_key(&name) => {
+                failed.push(format!("{name} may still be on: it is not in the config file, and cannot be driven as a line ({error})"));
+            }
             Err(error) => failed.push(format!("cannot drive {name} to its safe level: {error}")),
         }
     }

@@ -71,6 +71,7 @@ pub(super) fn settings(reading: &mut Reading<'_>) -> Result<Option<Settings>, St
     let mut devices = devices(reading)?;
     devices.iter_mut().for_each(|(name, device)| reading.warnings.extend(only_switches(name, device)));
     reading.warnings.extend(shared(&devices));
+    reading.warnings.extend(join_interlocks(&mut devices));
     warn_without_unit(reading);
     let has_clients = !reading.list("pigpio").is_empty();
     let chips = match text.to_ascii_lowercase().as_str() {
@@ -173,6 +174,24 @@ fn devices(reading: &Reading<'_>) -> Result<BTreeMap<String, Device>, String> {
         Ok((name, section.device()?))
     };
     reading.written.sections(Kind::Device).into_iter().map(device).collect()
+}
+
+/// Gives all outputs of a group its longest pause, so that it applies in both directions. Returns a warning for each group of one.
+fn join_interlocks(devices: &mut BTreeMap<String, Device>) -> Vec<String> {
+    let all = Vec::from_iter(devices.values().filter_map(|device| device.rules.interlock.clone()));
+    let mut warnings = Vec::new();
+    for (name, device) in devices {
+        let Some(Interlock { group, pause }) = &mut device.rules.interlock else { continue };
+        let pauses =
+            Vec::from_iter(all.iter().filter(|other| other.group == *group).map(|other| other.pause));
+        if pauses.len() == 1 {
+            warnings.push(format!(
+                "device {name}: no other output has interlock = {group:?}, so it protects nothing"
+            ));
+        }
+        *pause = pauses.into_iter().max().unwrap_or_default();
+    }
+    warnings
 }
 
 /// A line has no levels between off and on: what the settings ask for is on.
@@ -396,7 +415,7 @@ impl Section<'_> {
             );
         }
         let pause = self.time("interlock-pause")?;
-        let group = self.get("interlock", |text| Ok(input::bare(text).to_owned()))?;
+        let group = self.get("interlock", |text| Ok(input::bare(text).to_lowercase()))?;
         if pause.is_some() && group.is_none() {
             return Err(self.wrong("`interlock-pause` needs an `interlock`, the name that its outputs share"));
         }

@@ -132,6 +132,22 @@ fn devices_that_cannot_work_as_written_are_warned_of() {
     assert_eq!(settings(usual).warnings, [""; 0]);
 }
 
+#[test]
+fn an_interlock_group_shares_its_pause_and_ignores_letter_case() {
+    let directory = TempDir::new().expect("a temporary directory");
+    let text = "[devices.up]\nline = GPIO5\ninterlock = Motor\ninterlock-pause = 2s\n[devices.down]\nline = GPIO6\ninterlock = motor\n\
+                [devices.typo]\nline = GPIO7\ninterlock = moter";
+    let found =
+        resolve(&format!("--config-file {}", file(&directory, text)), &machine("")).expect("accepted");
+    assert_eq!(
+        found.warnings,
+        ["device typo: no other output has interlock = \"moter\", so it protects nothing"]
+    );
+    let devices = found.devices.expect("three devices").devices;
+    let [up, down] = ["up", "down"].map(|name| devices[name].rules.interlock.clone().expect("an interlock"));
+    assert_eq!((up.group, up.pause.as_secs(), down.pause.as_secs()), (down.group, 2, 2));
+}
+
 /// The settings may be for another machine, so what is missing on this one is no error.
 #[test]
 fn check_config_tells_what_this_machine_does_not_have() {

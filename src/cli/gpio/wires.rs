@@ -52,7 +52,7 @@ pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session)
         return Ok(());
     }
     output.columns(&[vec![["INPUT", "OUTPUT", "DOES"].map(str::to_owned)], wires].concat());
-    overview.notes.iter().for_each(|note| output.line(format_args!("Note: {note}")));
+    overview.notes.iter().for_each(|note| output.single_line(format_args!("Note: {note}")));
     Ok(())
 }
 
@@ -131,6 +131,9 @@ async fn remove(arguments: &WireArguments, overview: &Overview, session: &Sessio
         0 => Err(Failure::error(format_args!("{from} is not wired to {to}"))),
         _ => {
             Output::new().line(format_args!("{from} no longer switches {to}"));
+            tell!(
+                "Unless this was a --hold wire, {to} keeps its level. To switch it off, run `solder gpio set {to} off`."
+            );
             Ok(())
         }
     }

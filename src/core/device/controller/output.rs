@@ -205,6 +205,10 @@ impl Output {
         self.failsafe != FailsafeState::Inactive && self.attempt.is_none()
     }
 
+    pub(super) fn is_starting(&self) -> bool {
+        self.is_in_failsafe() && self.failsafe == FailsafeState::Starting
+    }
+
     /// What the sources want, before the failsafe.
     pub(super) fn requested(&self) -> Level {
         self.attempt.as_ref().map_or(self.intent.action, |attempt| attempt.action).level()

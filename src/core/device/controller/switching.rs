@@ -48,6 +48,8 @@ impl Device {
     }
 }
 
+const STARTING: &str = "failsafe: the board has not reached the cluster since it started";
+
 impl Controller {
     /// Starts a command that was given on this board. `None` toggles the output. [`Effect::Reply`] answers it, unless it is rejected here.
     pub fn command(
@@ -154,7 +156,12 @@ impl Controller {
                 output.cause(),
                 Cause::LongestOn | Cause::Interlock(_) | Cause::Failsafe | Cause::Shutdown
             ) {
-                log::info!("device {}: switching {level}: {}", device.name, output.cause().description());
+                let why = match output.cause() {
+                    Cause::Failsafe if self.is_stopping => Cause::Shutdown.description(),
+                    Cause::Failsafe if output.is_starting() => STARTING.to_owned(),
+                    cause => cause.description(),
+                };
+                log::info!("device {}: switching {level}: {why}", device.name);
             }
             if output.driver.is_program {
                 device.outbox.not_before = timer.now + PROGRAM_QUIET;
@@ -294,6 +301,7 @@ fn pending(output: &Output, is_throttled: bool) -> Option<(Level, &'static str)>
     let is_confirmed = output.driver.confirmed == Some(output.requested());
     let why = match () {
         _ if output.is_idle || is_confirmed && !output.driver.has_failed(output.requested()) => return None,
+        _ if output.is_starting() => STARTING,
         _ if output.is_in_failsafe() => "failsafe: the board is cut off from the cluster",
         _ if output.driver.running.is_some() => "its program is running",
         _ if is_throttled => "its wires switch it too often",
