@@ -69,6 +69,12 @@ impl Failure {
                 Failure::new(status, error)
             }
             ClientError::Unreachable(_) => Failure::new(status, format_args!("{error}: {NO_SERVER}")),
+            ClientError::Broken { what, .. }
+                if ["UnknownCA", "Certificate", "DecryptError"].iter().any(|alert| what.contains(alert)) =>
+            {
+                let advice = "the server needs a valid client certificate from its --trusted-ca-file. Check --cert and --key";
+                Failure::new(status, format_args!("{error}: {advice}"))
+            }
             ClientError::Broken { unknown: false, .. } => Failure::new(
                 status,
                 format_args!(

@@ -34,7 +34,7 @@ pub(super) struct Used {
     pub(super) profile: bool,
 }
 
-const NO_TLS: &str = "this part of TLS is not in this version of Solder: leave it out";
+const NO_TLS: &str = "Solder does not support this TLS setting. Remove it only if you do not rely on it";
 const NO_TUNING: &str = "Solder's store is not bbolt";
 const NO_GRPC: &str = "Solder speaks HTTP/JSON, not gRPC";
 const NO_V2: &str = "there is no v2 store";

@@ -18,7 +18,8 @@ use crate::{
 use super::{Broker, Tls};
 
 /// Why a handshake ends without a common version or cipher.
-const TOO_OLD: &str = "the broker supports neither TLS 1.3 nor TLS 1.2 with ECDHE: update it, or change its settings";
+const TOO_OLD: &str =
+    "the broker supports neither TLS 1.3 nor TLS 1.2 with ECDHE: update it, or change its settings";
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 

@@ -482,7 +482,10 @@ fn invalid_settings_and_their_messages() {
             "--cert-file=x --key-file=y --client-cert-auth",
             "--trusted-ca-file, whose clients --client-cert-auth admits, is missing",
         ),
-        ("--auto-tls", "--auto-tls: this part of TLS is not in this version of Solder: leave it out"),
+        (
+            "--auto-tls",
+            "--auto-tls: Solder does not support this TLS setting. Remove it only if you do not rely on it",
+        ),
         (
             "--peer-client-cert-auth",
             "--peer-cert-file is missing: --peer-cert-file, --peer-key-file, --peer-trusted-ca-file belong together",
@@ -548,7 +551,7 @@ fn errors_name_the_place() {
         ("config-file = 'x'", "PATH: line 1: a configuration file cannot name another one"),
         (
             "auto-tls = true",
-            "PATH: line 1: auto-tls: this part of TLS is not in this version of Solder: leave it out",
+            "PATH: line 1: auto-tls: Solder does not support this TLS setting. Remove it only if you do not rely on it",
         ),
         (
             "name = ",
@@ -670,7 +673,7 @@ fn check_config_as_a_command() {
     assert!(out.contains(&format!("data-dir = {:?}", expected.display().to_string())), "{out}");
     assert_eq!(fs::read_dir(&directory).expect("readable").count(), 0, "nothing is made by looking");
     let (code, out, err) = run("--auto-tls");
-    let expected = "solder: --auto-tls: this part of TLS is not in this version of Solder: leave it out\n";
+    let expected = "solder: --auto-tls: Solder does not support this TLS setting. Remove it only if you do not rely on it\n";
     assert_eq!((code, out.as_str(), err.as_str()), (Some(1), "", expected));
     let (code, _, err) = run("--data-dri x");
     assert!(code == Some(2) && err.contains("a similar argument exists: '--data-dir'"), "{err}");

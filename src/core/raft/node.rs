@@ -378,7 +378,10 @@ impl Node {
             State::Leader(leader) => {
                 let voters = self.members.latest().voters.iter().filter_map(|id| leader.peers.get(id));
                 let receiving = voters.filter(|peer| peer.is_receiving(election_ticks));
-                (leader.peers.values().filter_map(|peer| peer.pinned).min(), receiving.map(|peer| peer.matched).min())
+                (
+                    leader.peers.values().filter_map(|peer| peer.pinned).min(),
+                    receiving.map(|peer| peer.matched).min(),
+                )
             }
             State::Follower | State::Candidate(_) => (self.oldest_relayed(), None),
         };

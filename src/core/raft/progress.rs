@@ -133,7 +133,9 @@ impl Progress {
 
     /// The peer accepts entries as they are sent, and has answered within this many ticks.
     pub(super) fn is_receiving(&self, ticks: u32) -> bool {
-        self.stage == Stage::Replicate && !self.is_spared && self.silent_ticks.is_some_and(|silent| silent < ticks)
+        self.stage == Stage::Replicate
+            && !self.is_spared
+            && self.silent_ticks.is_some_and(|silent| silent < ticks)
     }
 
     pub(super) fn is_too_old(&self, log: &Log) -> bool {
