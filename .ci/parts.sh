@@ -110,7 +110,10 @@ part_test() {
 }
 
 part_seeds() {
-    step env SEEDS=2500..10000 cargo test --locked --test simulation -- --exact seeds
+    step env SEEDS=400..10000 cargo test --locked --test simulation -- --exact seeds
+    step env SEEDS=0..500 cargo test --locked --test simulation -- --exact sources
+    step env SEEDS=0..1200 cargo test --locked --test core -- store::model::the_store_answers store::model::a_board_that_catches_up
+    step env SEEDS=0..1500 cargo test --locked --test integration -- --exact joining::simulation::seeds
     step env SEEDS=500..4000 cargo test --locked --test core -- --exact devices::seeds
 }
 

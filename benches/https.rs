@@ -121,8 +121,9 @@ fn serve(data: std::path::PathBuf) -> u16 {
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
         let chain = vec![params.self_signed(&key).expect("a certificate").der().clone()];
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-        let config =
-            Listening { chain, key, client_authorities: Vec::new(), policy: Default::default() }.config(NO_CLOCK).expect("they fit");
+        let config = Listening { chain, key, client_authorities: Vec::new(), policy: Default::default() }
+            .config(NO_CLOCK)
+            .expect("they fit");
         let certificate = Some(Arc::new(RwLock::new(Some(config))));
         let mut options = member::Options::new(data);
         options.https.pin = Some([0; 32]);

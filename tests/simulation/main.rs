@@ -1,7 +1,7 @@
 //! Runs simulated clusters with faults. A seed determines everything that happens.
 //!
 //! ```text
-//! cargo test --test simulation                                        a few thousand seeds, and all deliberate bugs
+//! cargo test --test simulation                                        a few hundred seeds, and all deliberate bugs
 //! SEED=17 cargo test --test simulation seeds                          one of them
 //! TRACE=1 SEED=17 cargo test --test simulation seeds -- --nocapture   prints everything that happens in it
 //! SEEDS=0..500000 cargo test --profile soak --test simulation seeds   about an hour
@@ -31,7 +31,10 @@ use simulator::{Failure, Report, knobs::Knobs};
 use solder::types::{Bug, Bugs};
 
 /// The seeds that run if the environment names no others.
-const SEEDS: Range<u64> = 0..2500;
+const SEEDS: Range<u64> = 0..400;
+
+/// Runs with this many seeds, as in CI, also check that every kind of fault has happened often.
+const SEEDS_FOR_COVERAGE: u64 = 2500;
 
 /// Each bug must be found within this number of seeds, in worlds that are hard on it (`Knobs::against`). The first seeds that
 /// found the bugs: 1 for AppliedTwice, ReadByEarlierRound and ReadFromPausedLeader, 2 BatchesShareBlock and MarksIgnored, 9
@@ -41,14 +44,16 @@ const SEEDS_FOR_A_BUG: u64 = 100;
 
 #[test]
 fn seeds() {
-    if let Some(total) = assert_all_pass("seeds", SEEDS, simulator::run) {
+    let (seeds, total) = assert_all_pass("seeds", SEEDS, simulator::run);
+    if seeds >= SEEDS_FOR_COVERAGE {
         assert_tried(&total);
     }
 }
 
 #[test]
 fn sources() {
-    if let Some(total) = assert_all_pass("sources", 0..500, simulator::run_with_sources) {
+    let (seeds, total) = assert_all_pass("sources", 0..100, simulator::run_with_sources);
+    if seeds >= 500 {
         let Report { relayed, relayed_by_learners, returns, went_back, roles_changed, .. } = total;
         assert!(relayed > 20_000 && relayed_by_learners > 2_000 && returns > 1_000, "{total:?}");
         assert!(went_back > 50 && roles_changed > 100, "{total:?}");
@@ -57,16 +62,16 @@ fn sources() {
 
 type Run = fn(u64) -> Result<Report, Failure>;
 
-/// Gives the sum of the runs, unless the environment names other seeds than the usual ones.
-fn assert_all_pass(test: &str, usual: Range<u64>, run: Run) -> Option<Report> {
-    let seeds = seeds::asked_for(usual.clone());
+/// Returns the number of seeds that ran, and the sum of their reports.
+fn assert_all_pass(test: &str, usual: Range<u64>, run: Run) -> (u64, Report) {
+    let seeds = seeds::asked_for(usual);
     let (total, failures) = run_all(seeds.clone(), run);
     for Failure { seed, reason } in &failures {
         eprintln!("SEED={seed} cargo test --test simulation {test}\n    {reason}");
     }
     eprintln!("{} seeds: {total:?}", seeds.end - seeds.start);
     assert!(failures.is_empty(), "{} of {} seeds failed", failures.len(), seeds.end - seeds.start);
-    (seeds == usual).then_some(total)
+    (seeds.end - seeds.start, total)
 }
 
 /// Runs one seed per core at a time, and prints the progress every half minute.

@@ -73,7 +73,8 @@ fn run<T>(server: &Server, client: impl AsyncFnOnce(Connection) -> T) -> T {
         future::or(client, connection).await
     };
     let late = async {
-        smol::Timer::after(PATIENCE).await;
+        // This covers a whole scenario, which may have thousands of round trips.
+        smol::Timer::after(6 * PATIENCE).await;
         None
     };
     smol::block_on(future::or(work, late)).expect("an answer in time")

@@ -115,7 +115,12 @@ impl Scene {
     /// Frees the space of all old values, so that the disk is full only when the test fills it.
     fn compact(&mut self) {
         let request = json!({"revision": self.book.last().to_string(), "physical": true});
-        self.server.client().call("/v3/kv/compaction", &request).expect("there is space");
+        // It rewrites most of the database, which takes long while other tests run.
+        self.server
+            .client()
+            .patient_for(Duration::from_secs(120))
+            .call("/v3/kv/compaction", &request)
+            .expect("there is space");
     }
 }
 

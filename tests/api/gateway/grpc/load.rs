@@ -104,8 +104,12 @@ fn a_stalled_write_is_aborted_only_for_others_and_not_as_refused() {
         for _ in 0..14 {
             stalled.push(connection.call(TXN, &[], request.clone(), true).await);
         }
-        let end = stalled[0].response::<rpc::TxnResponse>().await.map(drop);
-        assert_eq!(end, Err((-1, h2::Reason::INTERNAL_ERROR.to_string())));
+        let mut errors = Vec::new();
+        for call in &mut stalled {
+            errors.extend(call.response::<rpc::TxnResponse>().await.err());
+        }
+        errors.dedup();
+        assert_eq!(errors, [(-1, h2::Reason::INTERNAL_ERROR.to_string())]);
     });
 }
 

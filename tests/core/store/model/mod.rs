@@ -15,8 +15,8 @@ use std::{ops::Range, panic};
 
 use solder::types::{Bug, Bugs};
 
-/// All these seeds together run more than half a million operations.
-const SEEDS: Range<u64> = 0..1000;
+/// CI runs more seeds. A thousand of them have more than half a million operations.
+const SEEDS: Range<u64> = 0..150;
 
 fn for_each_seed(test: &str, all: Range<u64>, run: impl Fn(u64) -> u64 + panic::RefUnwindSafe) -> u64 {
     seeds::asked_for(all)
@@ -36,15 +36,14 @@ fn the_store_answers_as_the_model_does() {
         machine::run(seed, Bugs::default())
     });
     println!("{operations} operations");
-    if seeds::asked_for(SEEDS) == SEEDS {
+    if seeds::asked_for(SEEDS).count() >= 1000 && std::env::var_os("OPERATIONS").is_none() {
         assert!(operations >= 500_000, "{operations} operations");
     }
 }
 
 #[test]
 fn a_board_that_catches_up_ends_with_the_same_content() {
-    let all = 0..1200;
-    for_each_seed("a_board_that_catches_up_ends_with_the_same_content", all, |seed| {
+    for_each_seed("a_board_that_catches_up_ends_with_the_same_content", SEEDS, |seed| {
         catch_up::run(seed, Bugs::default())
     });
 }
