@@ -106,9 +106,6 @@ check "the recipe for clients" $'^OK\nlamp\non\n.*on$' bash -ec "$(recipe tls 3)
 check "the recipe for Kubernetes" 'RESULT: PASS' \
     "$root/tests/clients/kubernetes/run.sh" 10.0.0.5 2379 --no-steps --store-flags="$(recipe kubernetes 1)"
 check "TLS 1.2" '^on$' "${get[@]}" "${certified[@]}" --tls-max 1.2
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=self -keyout self.key -out self.crt 2>/dev/null
-check "advice for a rejected certificate" 'Check --cert and --key' \
-    solder --endpoints https://10.0.0.5:2379 --cacert ca.crt --cert self.crt --key self.key get lamp
 check "no credential" '^401$' "${get[@]}" -o /dev/null -w '%{http_code}'
 secret=$(solder access new phone 2>&1 | grep -o 'https://[^ ]*/access/phone#[^ ]*' | head -1)
 solder login "$secret" >phone.log 2>&1 || die "$(cat phone.log)"
@@ -116,6 +113,8 @@ check "an access token beside --trusted-ca-file" '^on$' "${get[@]}" -u "$(grep -
 rm -r "$work/.config/solder"
 check "a certificate of another CA" 'alert' "${get[@]}" --cert stranger.crt --key stranger.key
 check "the log names the other CA" 'not signed by a CA in --trusted-ca-file' cat own.log
+check "advice for a rejected certificate" 'Check --cert and --key' \
+    solder --endpoints https://10.0.0.5:2379 --cacert ca.crt --cert stranger.crt --key stranger.key get lamp
 stop_servers
 
 serve modern "$(recipe tls 2) --tls-min-version TLS1.3"

@@ -61,6 +61,8 @@ pub struct Node {
     pub(super) closed: Option<Refusal>,
     /// This board's disk is nearly full: see `room`.
     pub(super) full: Option<Full>,
+    /// The applied index between one and two election timeouts ago, the one after that, and the ticks since.
+    applied_before: (Index, Index, u32),
     pub(super) relaying: Relaying,
     pub(super) writes: Writes,
     pub(super) out: Outbox,
@@ -140,6 +142,7 @@ impl Node {
             catching_up: catching_up || is_blank,
             closed: None,
             full: None,
+            applied_before: Default::default(),
             relaying: Relaying::default(),
             patience_ticks: 0,
             elapsed_ticks: 0,
@@ -185,6 +188,7 @@ impl Node {
         self.tick_storage();
         self.tick_room();
         self.tick_relay();
+        self.tick_tail();
         match self.state {
             State::Leader(_) => self.tick_leader(),
             State::Follower | State::Candidate(_) => self.tick_unled(),
@@ -372,18 +376,32 @@ impl Node {
         self.trim_log();
     }
 
+    fn tick_tail(&mut self) {
+        self.applied_before.2 += 1;
+        if self.applied_before.2 >= self.options.election_ticks {
+            self.applied_before = (self.applied_before.1, self.log.applied(), 0);
+            self.trim_log();
+        }
+    }
+
     pub(super) fn trim_log(&mut self) {
         let Options { tail_bytes_max, lag_bytes_max, election_ticks, .. } = self.options;
         let (pinned, lagging) = match &self.state {
             State::Leader(leader) => {
                 let voters = self.members.latest().voters.iter().filter_map(|id| leader.peers.get(id));
-                let receiving = voters.filter(|peer| peer.is_receiving(election_ticks));
+                // A new leader does not know yet what the voters need.
+                let is_new = leader.age_ticks < election_ticks;
+                let receiving = voters.filter(|peer| is_new || peer.is_receiving(election_ticks));
                 (
                     leader.peers.values().filter_map(|peer| peer.pinned).min(),
                     receiving.map(|peer| peer.matched).min(),
                 )
             }
-            State::Follower | State::Candidate(_) => (self.oldest_relayed(), None),
+            // A voter may become the leader at any moment, and then needs recent entries for a slower voter.
+            State::Follower | State::Candidate(_) => {
+                let is_voter = self.members.latest().voters.contains(&self.options.id);
+                (self.oldest_relayed(), is_voter.then_some(self.applied_before.0))
+            }
         };
         self.log.trim(tail_bytes_max, [(pinned, tail_bytes_max), (lagging, lag_bytes_max)]);
     }

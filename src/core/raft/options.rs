@@ -19,7 +19,7 @@ pub struct Options {
     /// Entries that this node no longer needs, kept for peers that are a little behind. Peers that need older ones get the store.
     pub tail_bytes_max: u64,
     /// How much more the leader keeps for a voter that is receiving entries. Without it, a few large entries make the slowest voter
-    /// copy the store, and fail its clients meanwhile.
+    /// copy the store, and fail its clients meanwhile. The other voters keep as much of their recent entries, in case they take over.
     pub lag_bytes_max: u64,
     /// The most bytes that were handed out in `Ready::apply` and not reported as applied. A single larger entry is handed out
     /// alone.

@@ -291,6 +291,10 @@ async def run(processes: Processes) -> bool:
         for problem, count in collections.Counter(problems).most_common(5):
             print(f"BAD: {name}: {problem} ({count} times)")
     held, total = sum(not problems for problems in stress.problems.values()), len(stress.problems)
+    if held < total:
+        for name in ("m0", "m1", "m2"):
+            lines = [line for line in processes.log(name).splitlines() if "slow request" not in line]
+            print(*(f"{name}: {line[:200]}" for line in lines[-12:]), sep="\n")
     print(f"RESULT: {'PASS' if held == total else 'FAIL'}: {held} of {total} invariants hold")
     return held == total
 
