@@ -20,6 +20,9 @@ const STEPS: u32 = 4_000;
 /// counted, tickets by index alone, reads by an earlier round) are shown step by step in the scripts.
 const BUG_SEEDS_MAX: u64 = 5_000;
 
+/// The search starts just before the seeds that find the two rarest bugs, which saves time.
+const BUG_SEED_FIRST: u64 = 470;
+
 struct Cluster {
     rng: fastrand::Rng,
     rates: Rates,
@@ -554,8 +557,9 @@ fn is_seen(bug: Bug) {
     if std::env::var("BUG").is_ok_and(|name| name != format!("{bug:?}")) {
         return;
     }
-    let found =
-        (0..BUG_SEEDS_MAX).find_map(|seed| run(seed, Bugs::only(bug)).err().map(|reason| (seed, reason)));
+    let found = (BUG_SEED_FIRST..BUG_SEEDS_MAX)
+        .chain(0..BUG_SEED_FIRST)
+        .find_map(|seed| run(seed, Bugs::only(bug)).err().map(|reason| (seed, reason)));
     match found {
         Some((seed, reason)) => println!("{bug:?} with seed {seed}: {reason}"),
         None => panic!("{bug:?} not seen in {BUG_SEEDS_MAX} runs"),
