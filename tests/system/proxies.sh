@@ -70,8 +70,10 @@ answers() {
 
 # The changes that arrive while the watch is still open.
 watched() {
-    local url=$1 out=$work/watched watch
+    local url=$1 out watch
     shift
+    # A shared file would show the previous watch's output until curl's process has truncated it.
+    out=$(mktemp -p "$work")
     curl -sN -m 20 "$@" >"$out" &
     watch=$!
     for _ in {1..100}; do
