@@ -54,7 +54,8 @@ pub struct Limits {
     /// [`BodyError::Busy`](super::BodyError::Busy).
     pub bodies_bytes_max: usize,
     /// For the parts of responses that clients have not read yet. Above it, large responses wait ([`Room`](super::Room)), and clients
-    /// that have stalled are disconnected. For HTTP/1.1 that takes a tenth of `body_timeout`. Watchers continue at their revision.
+    /// that have stalled are disconnected. For HTTP/1.1 that takes a tenth of `body_timeout`, or a hundredth above twice the limit.
+    /// Watchers continue at their revision.
     pub answers_bytes_max: usize,
     /// From the first byte of a head, or from the beginning of the connection, to the last byte of the head.
     pub head_timeout: Duration,
@@ -72,7 +73,7 @@ impl Default for Limits {
             head_bytes_max: 16 * 1024,
             connections_max: 16_384,
             bodies_bytes_max: 16 << 20,
-            answers_bytes_max: 8 << 20,
+            answers_bytes_max: 4 << 20,
             head_timeout: Duration::from_secs(10),
             body_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(300),

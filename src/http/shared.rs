@@ -162,9 +162,19 @@ impl Shared {
         self.rests_bytes.get() <= self.limits.answers_bytes_max
     }
 
+    fn is_exhausted(&self) -> bool {
+        self.rests_bytes.get() / 2 > self.limits.answers_bytes_max
+    }
+
+    /// The factor by which the timeout of a stalled reader shrinks while memory is short.
+    pub(super) fn shortage_factor(&self) -> u32 {
+        if self.is_exhausted() { 100 } else { 10 }
+    }
+
     /// How often the sweeper looks for stalled readers: never, unless memory is short.
     pub(super) fn shortage_step_ms(&self) -> u64 {
-        if self.has_room() { u64::MAX } else { (sweep_step_ms(Phase::Write, &self.limits) / 10).max(1) }
+        let step_ms = sweep_step_ms(Phase::Write, &self.limits) / u64::from(self.shortage_factor());
+        if self.has_room() { u64::MAX } else { step_ms.max(1) }
     }
 
     /// Enters a phase, and wakes the sweeper if it would look too late.
@@ -236,7 +246,7 @@ impl Room {
 
     /// For a request whose response is probably small. It waits only if twice the limit is in use.
     pub(super) async fn wait_if_exhausted(&self) {
-        if self.0.rests_bytes.get() / 2 > self.0.limits.answers_bytes_max {
+        if self.0.is_exhausted() {
             self.wait().await;
         }
     }

@@ -31,7 +31,7 @@ fn sweep_once(shared: &Shared, now_ms: u64) -> u64 {
     for link in shared.links.borrow().values() {
         let Some(timeout) = link.phase().timeout(&shared.limits) else { continue };
         let is_wanted = link.has_rest.get() && !shared.has_room();
-        let timeout = if is_wanted { timeout / 10 } else { timeout };
+        let timeout = if is_wanted { timeout / shared.shortage_factor() } else { timeout };
         if u128::from(link.waited_ms(now_ms)) >= timeout.as_millis()
             || link.is_too_slow(now_ms, &shared.limits)
         {
