@@ -12,8 +12,15 @@ use std::{
 };
 
 use async_io::Timer;
-use futures_lite::future::{or, yield_now};
-use smol::channel::{Receiver, Sender, bounded};
+use futures_lite::{
+    StreamExt as _,
+    future::{or, yield_now},
+    stream,
+};
+use smol::{
+    LocalExecutor,
+    channel::{Receiver, Sender, bounded},
+};
 
 /// Lets one task wake another that has something to look at. If raised while no task waits, the next one to wait sees it. Raised twice, it is seen once.
 #[derive(Debug)]
@@ -59,6 +66,13 @@ pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = T>) ->
         None
     };
     or(async { Some(work.await) }, timeout).await
+}
+
+/// Runs all futures concurrently, and returns their results in the same order.
+pub(crate) async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+    let executor = LocalExecutor::new();
+    let tasks: Vec<_> = futures.into_iter().map(|future| executor.spawn(future)).collect();
+    executor.run(stream::iter(tasks).then(|task| task).collect()).await
 }
 
 /// A piece of work that a task does beside others.

@@ -15,9 +15,10 @@ use super::{
     targets::{self, NoAnswer, Target},
 };
 use crate::{
-    client::{Client, ClientError, at_once},
+    client::{Client, ClientError},
     member,
     rpc::{AlarmMember, AlarmRequest, HashKVRequest, RangeRequest, ResponseHeader},
+    signal::join_all,
     types::explained,
 };
 
@@ -107,7 +108,7 @@ fn defrag_offline(dir: &Path) -> Result<(), Failure> {
 
 async fn health(targets: &[Target], session: &Session) -> Result<(), Failure> {
     // One that does not answer takes long.
-    let all = at_once(targets.iter().map(|target| check(session.client.of(&target.endpoint), target))).await;
+    let all = join_all(targets.iter().map(|target| check(session.client.of(&target.endpoint), target))).await;
     session.print(&Answer::Health(&all))?;
     for Health { endpoint, trouble, .. } in all.iter().filter(|_| session.style.format == Format::Simple) {
         match trouble {

@@ -7,11 +7,11 @@
 //! ```
 
 use std::{
-    fs::{self, DirBuilder, OpenOptions},
+    fs::{self, DirBuilder},
     io::{self, Write as _},
     net::IpAddr,
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
-    path::{Path, PathBuf},
+    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
+    path::PathBuf,
     sync::Arc,
 };
 
@@ -24,6 +24,7 @@ use crate::{
     input::{self, Url},
     member::AccessUrl,
     rpc::{KnownMember, KnownMembersResponse},
+    system::write_whole,
     tls::{Trust, pem, sha256},
     types::from_hex,
 };
@@ -95,7 +96,7 @@ impl Login {
         if let Ok(list) = client.known_members().await {
             let login = self.clone().learn(&list);
             if login != self {
-                let _ = write(&path, 0o600, login.text().as_bytes());
+                let _ = write_whole(&path, &login.text());
             }
         }
     }
@@ -138,10 +139,11 @@ impl Login {
         made.map_err(|error| Failure::of_file(&folder, &error))?;
         let text = self.text();
         let ca_path = folder.join("ca.crt");
-        write(&ca_path, 0o644, pem("CERTIFICATE", ca).as_bytes())
+        write_whole(&ca_path, &pem("CERTIFICATE", ca))
+            .and_then(|()| fs::set_permissions(&ca_path, fs::Permissions::from_mode(0o644)))
             .map_err(|error| Failure::of_file(&ca_path, &error))?;
         let path = folder.join("login.toml");
-        write(&path, 0o600, text.as_bytes()).map_err(|error| Failure::of_file(&path, &error))?;
+        write_whole(&path, &text).map_err(|error| Failure::of_file(&path, &error))?;
         Ok(ca_path)
     }
 }
@@ -169,17 +171,6 @@ fn authorization(url: &AccessUrl) -> String {
 fn folder() -> Option<PathBuf> {
     let set = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     Some(set.or_else(|| Some(input::home()?.join(".config")))?.join("solder"))
-}
-
-/// Replaces the file as a whole.
-fn write(path: &Path, mode: u32, text: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    // One that is left there may have had other permissions.
-    let _ = fs::remove_file(&new);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    fs::rename(&new, path)
 }
 
 /// Asks the boards again as after a login with the same URL.

@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
-use async_io::{Async, Timer};
-use futures_lite::{AsyncWriteExt as _, FutureExt as _};
+use async_io::Async;
+use futures_lite::AsyncWriteExt as _;
 use rustix::net::sockopt;
 
 use super::{
@@ -18,6 +18,8 @@ use super::{
     body::{Framing, Piece},
     wire::Wire,
 };
+
+use crate::signal::within;
 
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 const HEADERS_MAX: usize = 64;
@@ -85,11 +87,9 @@ impl Connection {
             }
             Err(last)
         };
-        let late = async {
-            Timer::after(timeout).await;
-            Err(io::Error::new(io::ErrorKind::TimedOut, "timed out"))
-        };
-        let wire = open.or(late).await?;
+        let wire = within(timeout, open)
+            .await
+            .ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "timed out"))??;
         configure(wire.socket(), keepalive)?;
         Ok(Connection {
             endpoint: endpoint.clone(),
@@ -160,10 +160,9 @@ impl Connection {
         let mut used = 0;
         let more = loop {
             match self.framing.next(&self.input[used..]).map_err(malformed) {
-                Ok(Piece::Skip(bytes)) => used += bytes,
-                Ok(Piece::Data(bytes)) => {
-                    out.extend_from_slice(&self.input[used..used + bytes]);
+                Ok(Piece::Used { bytes, data_bytes }) => {
                     used += bytes;
+                    out.extend_from_slice(&self.input[used - data_bytes..used]);
                 }
                 Ok(Piece::End) => break Ok(false),
                 Ok(Piece::More) if used > 0 => break Ok(true),
@@ -241,7 +240,9 @@ fn parse_head(input: &[u8]) -> Result<Option<(usize, Head)>, &'static str> {
     let close = has_token(response.headers, "connection", "close") || response.version == Some(0);
     let framing = match status {
         100..200 | 204 | 304 => Framing::Done,
-        _ if has_token(response.headers, "transfer-encoding", "chunked") => Framing::ChunkSize,
+        _ if has_token(response.headers, "transfer-encoding", "chunked") => {
+            Framing::Chunked(Default::default())
+        }
         _ => match value(response.headers, "content-length") {
             Some(length) => {
                 Framing::Length(length.parse().map_err(|_| "a Content-Length that is no number")?)

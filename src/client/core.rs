@@ -338,11 +338,7 @@ pub(crate) async fn within<T>(
     time: Duration,
     work: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
-    let late = async {
-        Timer::after(time).await;
-        Err(ClientError::DeadlineExceeded)
-    };
-    work.or(late).await
+    crate::signal::within(time, work).await.ok_or(ClientError::DeadlineExceeded)?
 }
 
 fn broken(connection: &Connection, error: &std::io::Error, kind: Kind) -> ClientError {

@@ -46,5 +46,4 @@ pub(crate) use self::{
     core::{reason, within},
     turn::equal,
     watch::Seen,
-    why::at_once,
 };

@@ -2,9 +2,6 @@
 
 use std::{io, time::Duration};
 
-use async_io::Timer;
-use futures_lite::FutureExt as _;
-
 use super::{
     Endpoint, Keepalive,
     connection::{Connection, Request},
@@ -64,9 +61,7 @@ async fn ask(endpoint: &Endpoint, request: &Request<'_>, timeout: Duration) -> i
 }
 
 async fn within<T>(timeout: Duration, work: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-    let late = async {
-        Timer::after(timeout).await;
-        Err(format!("no answer in {timeout:?}"))
-    };
-    async { work.await.map_err(|error| reason(&error)) }.or(late).await
+    let done =
+        crate::signal::within(timeout, work).await.ok_or_else(|| format!("no answer in {timeout:?}"))?;
+    done.map_err(|error| reason(&error))
 }

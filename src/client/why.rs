@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use smol::LocalExecutor;
-
 use super::{Client, ClientError, Endpoint, Options};
 use crate::{
     rpc::{MemberListRequest, MemberListResponse, StatusResponse},
+    signal::join_all,
     types::notes::MISSING_VOTERS,
 };
 
@@ -47,7 +46,7 @@ impl Client {
     async fn all_statuses(&self) -> Vec<(String, Result<StatusResponse, ClientError>)> {
         let quick = self.quick();
         let ask = async |endpoint: &Endpoint| (endpoint.to_string(), quick.of(endpoint).status().await);
-        at_once(self.options().endpoints.iter().map(ask)).await
+        join_all(self.options().endpoints.iter().map(ask)).await
     }
 
     /// A client for calls that a member answers by itself.
@@ -55,20 +54,6 @@ impl Client {
         let command_timeout = ANSWER_MAX.min(self.options().command_timeout);
         Client::new(Options { command_timeout, ..self.options().clone() })
     }
-}
-
-/// Does everything at the same time. The results are in the order of the work.
-pub(crate) async fn at_once<F: Future>(work: impl Iterator<Item = F>) -> Vec<F::Output> {
-    let executor = LocalExecutor::new();
-    let tasks: Vec<_> = work.map(|one| executor.spawn(one)).collect();
-    let gather = async {
-        let mut results = Vec::new();
-        for task in tasks {
-            results.push(task.await);
-        }
-        results
-    };
-    executor.run(gather).await
 }
 
 fn explain(answers: &[(String, Result<StatusResponse, ClientError>)]) -> Option<String> {

@@ -20,8 +20,8 @@
 
 use std::{collections::VecDeque, env, io, os::unix::net::UnixStream, time::Duration};
 
-use async_io::{Async, Timer};
-use futures_lite::{AsyncReadExt, AsyncWriteExt, future::or};
+use async_io::Async;
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
 
 /// The socket of the bus, unless the environment names another.
 const SOCKET: &str = "/run/dbus/system_bus_socket";
@@ -200,11 +200,8 @@ impl Bus {
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    or(work, async {
-        Timer::after(limit).await;
-        Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer for {} s", limit.as_secs())))
-    })
-    .await
+    let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no answer for {} s", limit.as_secs()));
+    crate::signal::within(limit, work).await.ok_or_else(late)?
 }
 
 fn of_bus(name: &str) -> Method<'_> {

@@ -111,7 +111,7 @@ impl StateFiles {
             if path.exists() { fs::remove_file(&path) } else { Ok(()) }
         } else {
             let text = toml::to_string(&Durable { format: FORMAT, outputs }).map_err(io::Error::other);
-            text.and_then(|text| write_whole(&self.data_dir, DURABLE, &text))
+            text.and_then(|text| write_whole(&path, &text))
         };
         written.map_err(|error| format!("cannot write {}: {error}", path.display()))
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use async_io::{Async, Timer};
-use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _, FutureExt as _, future::zip};
+use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _, future::zip};
 use smol::LocalExecutor;
 
 use super::{
@@ -19,6 +19,7 @@ use crate::{
     input::Url,
     member::{Cluster, address_outward},
     services::{Catalogue, Found, label},
+    signal::within,
     types::Error,
 };
 
@@ -120,11 +121,7 @@ async fn serve_tcp(server: &Rc<Server>, listener: &Async<TcpListener>) {
         let (server, one) = (server.clone(), connected.clone());
         let executor = server.executor.clone();
         let serving = async move {
-            let late = async {
-                Timer::after(CONNECTION).await;
-                Err(io::ErrorKind::TimedOut.into())
-            };
-            if let Err(error) = server.converse(stream).or(late).await {
+            if let Some(Err(error)) = within(CONNECTION, server.converse(stream)).await {
                 log::debug!("a connection for DNS has ended: {error}");
             }
             drop(one);

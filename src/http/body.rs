@@ -3,8 +3,7 @@
 use std::io;
 
 use super::{
-    BodyError,
-    chunked::Chunked,
+    BodyError, Chunked,
     connection::Connection,
     limits::{BODY_BYTES_FREE, BUFFER_BYTES},
     link::Phase,

@@ -18,7 +18,6 @@ use std::fmt;
 
 mod answer;
 mod body;
-mod chunked;
 mod connection;
 mod exchange;
 mod guard;
@@ -38,7 +37,7 @@ mod tls;
 mod url;
 mod websocket;
 
-pub use chunked::{BadChunk, Chunked, Piece};
+pub use crate::input::chunked::{BadChunk, Chunked, Piece};
 pub use exchange::Exchange;
 pub use guard::{Caller, Guard, Own, Refusal};
 pub use head::{Framing, HeadError, RequestHead, parse_head};

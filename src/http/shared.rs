@@ -11,14 +11,12 @@ use std::{
     time::Instant,
 };
 
-use async_io::Timer;
-use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, unbounded};
 
 use crate::{
     budget::{Budget, Share},
     logging::RateLimit,
-    signal::Signal,
+    signal::{Signal, within},
 };
 
 use super::{
@@ -119,12 +117,7 @@ impl Shared {
         if bytes <= BODY_BYTES_FREE {
             return Ok(None);
         }
-        let share = async { Ok(Some(self.bodies.share(2 * bytes).await)) };
-        let late = async {
-            Timer::after(BODY_PATIENCE).await;
-            Err(BodyError::Busy)
-        };
-        or(share, late).await
+        within(BODY_PATIENCE, self.bodies.share(2 * bytes)).await.map(Some).ok_or(BodyError::Busy)
     }
 
     /// Reserves memory for a message of which the connection has `held` bytes already.

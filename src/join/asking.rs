@@ -17,9 +17,6 @@ use std::{
     time::Duration,
 };
 
-use async_io::Timer;
-use futures_lite::future::or;
-
 use super::{Begun, Newcomer, newcomer::Joining};
 use crate::{
     member::{Start, address_outward, can_be_told},
@@ -27,6 +24,7 @@ use crate::{
         BoardTls, JoinAnswer, JoinError, JoinRequest, Joiner, LocalBoxFuture, MemberList, Pass, PeerUrl,
         Reached,
     },
+    signal::within,
     types::{Command, MemberRow, NodeId},
 };
 
@@ -115,12 +113,7 @@ impl Joining<'_> {
             if search.connecting.is_empty() && !search.connect_next() {
                 return Ok(Err(search.nobody));
             }
-            let ended = async { Some(first(&mut search.connecting).await) };
-            let moment = async {
-                Timer::after(STAGGER).await;
-                None
-            };
-            match or(ended, moment).await {
+            match within(STAGGER, first(&mut search.connecting)).await {
                 None => {
                     search.connect_next();
                 }

@@ -18,6 +18,6 @@ pub(super) fn read(folder: &Path, name: &str) -> Result<Option<String>, String> 
 
 pub(super) fn keep(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), String> {
     let text = toml::to_string(content).map_err(|error| error.to_string())?;
-    write_whole(folder, name, &text)
+    write_whole(&folder.join(name), &text)
         .map_err(|error| format!("{} cannot be written: {error}", folder.join(name).display()))
 }

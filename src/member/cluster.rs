@@ -68,7 +68,7 @@ impl Cluster {
 
     /// Waits until `has_leader` no longer returns `had`.
     pub async fn leader_change(&self, had: bool) {
-        self.0.leader_change(had, None).await;
+        self.0.leader_change(had).await;
     }
 
     pub async fn replayed(&self) {

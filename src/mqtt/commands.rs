@@ -2,13 +2,12 @@
 
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
-use async_io::Timer;
-use futures_lite::future::or;
 use smol::{LocalExecutor, Task, lock::Semaphore};
 
 use crate::{
     device::{Action, DeviceName},
     devices::{Client, Command, Failure, View, When},
+    signal::within,
 };
 
 /// Devices with a command that is not finished.
@@ -46,11 +45,7 @@ impl Commands {
         }
         let (view, places, name) = (self.view.clone(), self.places.clone(), device.clone());
         let task = self.executor.spawn(async move {
-            let late = async {
-                Timer::after(WAIT).await;
-                None
-            };
-            let Some(_place) = or(async { Some(places.acquire().await) }, late).await else {
+            let Some(_place) = within(WAIT, places.acquire()).await else {
                 return log::warn!("a command by MQTT for {name} was not carried out: others took too long");
             };
             let client = Client { name: CLIENT.to_owned(), is_here: false };

@@ -32,7 +32,7 @@ use async_io::Timer;
 use smol::LocalExecutor;
 
 use self::publisher::Publisher;
-use crate::{devices::View, logging::Reminder};
+use crate::{devices::View, http::decode_path, logging::Reminder};
 
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -74,14 +74,7 @@ impl Broker {
 
 /// `None`: it is not percent-encoded.
 fn decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let digits = part.get(..2).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(&part.as_bytes()[2..]);
-    }
-    String::from_utf8(bytes).ok()
+    String::from_utf8(decode_path(text).ok()?).ok()
 }
 
 /// Publishes until it is dropped, and connects again when the broker was away.

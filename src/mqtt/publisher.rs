@@ -20,6 +20,7 @@ use crate::{
     device::{Action, Changed, DeviceName},
     devices::{Follower, View},
     member::Cluster,
+    signal::within,
 };
 
 /// How long a session waits for the majority before it takes this server for cut off.
@@ -128,15 +129,7 @@ impl Publisher {
         session.subscribe(&[topics.cluster(), topics.bridge(), topics.commands(), BIRTH.to_owned()]).await?;
         loop {
             self.read(&mut session, &claim).await?;
-            let late = async {
-                Timer::after(MAJORITY).await;
-                false
-            };
-            let has_majority = async {
-                majority(&cluster).await;
-                true
-            };
-            let is_certain = or(has_majority, late).await;
+            let is_certain = within(MAJORITY, majority(&cluster)).await.is_some();
             self.correct(&mut session, is_certain).await?;
             session.publish(&self.publication.remove_again()).await?;
             session.publish(&[online(&topics)]).await?;
@@ -148,11 +141,10 @@ impl Publisher {
         let logins = self.broker.logins();
         for _ in 0..logins.len().max(1) {
             let login = logins.get(self.login);
-            let late = async {
-                Timer::after(CONNECT).await;
-                Err("no answer in 10 s".to_owned())
-            };
-            match or(Session::open(&self.broker, login, client, will), late).await {
+            match within(CONNECT, Session::open(&self.broker, login, client, will))
+                .await
+                .ok_or("no answer in 10 s")?
+            {
                 Err(error) if error == LOGIN_REFUSED => self.login = (self.login + 1) % logins.len().max(1),
                 opened => return opened,
             }

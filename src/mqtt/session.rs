@@ -2,12 +2,12 @@
 
 use std::{
     collections::VecDeque,
-    fmt, io,
+    fmt,
     net::TcpStream,
     time::{Duration, Instant},
 };
 
-use async_io::{Async, Timer};
+use async_io::Async;
 use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _, future::or};
 use mqtt_protocol_core::mqtt::{
     Connection, Version,
@@ -24,7 +24,7 @@ use super::{
     publication::{Message, OFFLINE},
     wire::{self, Wire},
 };
-use crate::signal::moment;
+use crate::signal::{moment, within};
 
 /// A broker that says nothing for one and a half times as long is gone.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
@@ -319,11 +319,8 @@ impl Session {
             self.stream.flush().await
         };
         // Pings have to wait for this, too, so it needs a limit of its own.
-        let late = async {
-            Timer::after(KEEP_ALIVE).await;
-            Err(io::Error::new(io::ErrorKind::TimedOut, "the broker has taken no message for 30 s"))
-        };
-        or(written, late).await.map_err(|error| wire::told(&error))
+        let written = within(KEEP_ALIVE, written).await.ok_or("the broker has taken no message for 30 s")?;
+        written.map_err(|error| wire::told(&error))
     }
 
     async fn follow(&mut self, events: Vec<Event>) -> Result<(), String> {

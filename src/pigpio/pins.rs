@@ -15,6 +15,7 @@ use crate::{
     device::{BoardList, DEVICES, DeviceName, Level, Part, Report, txn::put},
     devices::{Bias, Handle, Levels, PinCall, PinError, level},
     member::{Cluster, changes_in},
+    signal::within,
     store::RevRecord,
     types::{Error, KeyRange, LeaseId, Revision, TxnRequest},
 };
@@ -189,10 +190,7 @@ impl Elsewhere {
                 let _ = changed.recv().await;
             }
         };
-        let late = async {
-            Timer::after(CLAIM).await;
-        };
-        or(answered, late).await;
+        within(CLAIM, answered).await;
         if self.known.borrow().contains_key(&line) { Ok(0) } else { Err(PinError::Missing) }
     }
 

@@ -15,7 +15,7 @@ use async_io::Timer;
 use futures_lite::future;
 
 use super::{Doors, notify, signals, waiting::Waiting};
-use crate::{config::Settings, member::Failure};
+use crate::{config::Settings, member::Failure, signal::within};
 
 /// Seconds, a blank, and the reason.
 const REASON: &str = "SOLDER_HELD_FOR";
@@ -84,12 +84,7 @@ pub(super) fn wait(settings: &Settings, pause: Duration, why: &str) -> Result<()
     waiting.say(why);
     notify::held(why);
     log::error!("{why}; the next try is in {} min, or at `systemctl restart solder`", pause.as_secs() / 60);
-    waiting.during(async {
-        let pause = async {
-            Timer::after(pause).await;
-        };
-        future::or(signals::wait(), future::or(pause, show_life())).await;
-    });
+    waiting.during(within(pause, future::or(signals::wait(), show_life())));
     notify::stopping();
     Ok(())
 }

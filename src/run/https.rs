@@ -21,6 +21,7 @@ use crate::{
     config::{ClientTls, Settings},
     http::{Certificate, HttpServer, Listener},
     member::{Member, addresses},
+    signal::within,
     tls::{self, Clock, Ends, Listening, Policy, Watched},
 };
 
@@ -138,15 +139,7 @@ async fn open_addresses<T>(member: &Member, server: &HttpServer<Api>, settings: 
 async fn until_unused(member: &Member) {
     loop {
         member.until_accessible(false).await;
-        let unused = async {
-            Timer::after(UNUSED_AFTER).await;
-            true
-        };
-        let used_again = async {
-            member.until_accessible(true).await;
-            false
-        };
-        if or(used_again, unused).await {
+        if within(UNUSED_AFTER, member.until_accessible(true)).await.is_none() {
             return;
         }
     }

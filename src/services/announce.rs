@@ -5,10 +5,9 @@
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use async_io::Timer;
 use futures_lite::future::or;
 
 use super::{
@@ -18,7 +17,7 @@ use super::{
 use crate::{
     mdns::{self, Network, SharedNames},
     member::{Cluster, addresses_towards_neighbours},
-    signal::Signal,
+    signal::{Signal, moment},
     system::is_own_address,
     types::KeyRange,
 };
@@ -94,13 +93,7 @@ async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
             }
         }
         published.set(names_of(&free), wanted.networks);
-        let again = async {
-            if !has_conflict {
-                std::future::pending::<()>().await;
-            }
-            Timer::after(AGAIN_AFTER).await;
-        };
-        or(own.changed.raised(), again).await;
+        or(own.changed.raised(), moment(has_conflict.then(|| Instant::now() + AGAIN_AFTER))).await;
     }
 }
 

@@ -6,16 +6,13 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    future::poll_fn,
     io,
     net::{SocketAddr, TcpStream},
     rc::Rc,
-    task::Poll,
     time::{Duration, Instant},
 };
 
 use async_io::{Async, Timer};
-use futures_lite::FutureExt as _;
 
 use super::{
     instance::Instance,
@@ -23,7 +20,7 @@ use super::{
 };
 use crate::{
     member::{Cluster, changes_in},
-    signal::Signal,
+    signal::{Signal, join_all, within},
     store::RevRecord,
     types::{Error, KeyRange},
 };
@@ -134,18 +131,9 @@ impl Catalogue {
         let places = all
             .iter()
             .filter_map(|found| Some((found.instance.place().filter(untried)?, found.instance.udp)));
-        let mut trying = Vec::new();
-        for (place, udp) in places.take(TRIED_MAX) {
-            trying.push(Box::pin(async move {
-                let is = answers(place, udp).await;
-                self.tried.borrow_mut().insert(place, (now, is));
-            }));
-        }
-        poll_fn(|context| {
-            trying.retain_mut(|one| one.as_mut().poll(context).is_pending());
-            if trying.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+        let probe = async |(place, udp)| (place, (now, answers(place, udp).await));
+        let results = join_all(places.take(TRIED_MAX).map(&probe)).await;
+        self.tried.borrow_mut().extend(results);
     }
 }
 
@@ -175,17 +163,10 @@ fn change(services: &mut Services, record: &RevRecord) {
 
 /// A machine that refuses a connection is there, which is all that can be known of a service by UDP.
 async fn answers(place: SocketAddr, udp: bool) -> bool {
-    let connected = async {
-        match Async::<TcpStream>::connect(place).await {
-            Ok(_) => true,
-            Err(error) => udp && error.kind() == io::ErrorKind::ConnectionRefused,
-        }
-    };
-    let late = async {
-        Timer::after(ANSWER).await;
-        false
-    };
-    connected.or(late).await
+    let connected = within(ANSWER, Async::<TcpStream>::connect(place)).await;
+    connected.is_some_and(|result| {
+        result.err().is_none_or(|error| udp && error.kind() == io::ErrorKind::ConnectionRefused)
+    })
 }
 
 #[cfg(test)]

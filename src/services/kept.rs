@@ -46,7 +46,7 @@ pub(super) fn read(folder: &Path) -> Result<Described, String> {
 pub(super) fn write(folder: &Path, services: &Described) -> Result<(), String> {
     let written = Written { format: FORMAT, services: services.clone() };
     let text = toml::to_string(&written).expect("tables of texts");
-    write_whole(folder, FILE, &text)
+    write_whole(&folder.join(FILE), &text)
         .map_err(|error| format!("{} cannot be written: {error}", folder.join(FILE).display()))
 }
 

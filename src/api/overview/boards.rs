@@ -9,8 +9,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_io::Timer;
-use futures_lite::FutureExt as _;
 use serde_json::{Value, json};
 
 use super::{Api, others::Unknown};
@@ -19,6 +17,7 @@ use crate::{
     autopilot::Contact,
     logging,
     member::{MemberInfo, MemberRole, Status},
+    signal::within,
     types::{Error, KeyRange, NodeId, notes},
 };
 
@@ -121,11 +120,7 @@ async fn look(api: &Api) -> Result<Seen, Error> {
 
 /// Without an answer in time there are none.
 async fn roles(api: &Api) -> Vec<MemberRole> {
-    let late = async {
-        Timer::after(ROLES_WITHIN).await;
-        Ok(Vec::new())
-    };
-    api.member.roles().or(late).await.unwrap_or_default()
+    within(ROLES_WITHIN, api.member.roles()).await.and_then(Result::ok).unwrap_or_default()
 }
 
 fn board(

@@ -16,8 +16,6 @@ mod past;
 
 use std::{rc::Rc, time::Duration};
 
-use async_io::Timer;
-use futures_lite::FutureExt as _;
 use serde_json::{Value, json};
 
 use self::others::Others;
@@ -30,7 +28,7 @@ use crate::{
     auth::Need,
     http::{Exchange, Head},
     services::{SERVICES, TROUBLES},
-    signal::Job,
+    signal::{Job, within},
     types::{Bytes, Error, KeyRange, RangeRequest},
 };
 
@@ -109,10 +107,7 @@ async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Resu
     api.authorize(caller, Needs::of(Need::Known)).await?;
     api.member.replayed().await;
     if let Some(asking) = api.overview.ask_others(api) {
-        let late = async {
-            Timer::after(OTHERS_WITHIN).await;
-        };
-        asking.or(late).await;
+        within(OTHERS_WITHIN, asking).await;
     }
     let seen = boards::all(api).await?;
     let value = |text: &String| serde_json::from_str::<Value>(text).unwrap_or_default();

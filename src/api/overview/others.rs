@@ -4,11 +4,9 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
-    future::poll_fn,
     net::IpAddr,
     rc::{Rc, Weak},
     sync::Arc,
-    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -18,7 +16,7 @@ use crate::{
     client::{Endpoint, PlainRequest, Security, ask_plain},
     input::Url,
     member::{AccessUrl, Member, MemberInfo},
-    signal::Job,
+    signal::{Job, join_all},
     tls::Trust,
     types::NodeId,
 };
@@ -80,9 +78,7 @@ impl Others {
             let security = own_access(&member).map(Arc::new);
             let mut known = BTreeMap::new();
             for group in infos.chunks(AT_ONCE) {
-                known.extend(
-                    all(group.iter().map(|info| one(info.clone(), security.clone())).collect()).await,
-                );
+                known.extend(join_all(group.iter().map(|info| one(info, security.as_ref()))).await);
             }
             others.settle(known);
             others.asked.set(Some(Instant::now()));
@@ -135,19 +131,15 @@ pub(super) async fn of_all(
     let security = own_access(member).map(Arc::new);
     let members = member.members(false).await.unwrap_or_default();
     let others = members.into_iter().filter(|info| info.id != member.id()).take(AT_ONCE);
-    let ask = |info: MemberInfo| -> Job<_> {
-        let (path, body, security) = (path.to_owned(), body.to_owned(), security.clone());
-        Box::pin(async move {
-            let request =
-                PlainRequest { method: "POST", path: &path, content_type: "application/json", body: &body };
-            let endpoints = endpoints(&info, security.as_ref()).into_iter().filter(Endpoint::is_tls);
-            match answer_of(&info.name, endpoints.collect(), request).await {
-                Ok((endpoint, answer)) => (info.name, endpoint, Ok(answer)),
-                Err(why) => (info.name, String::new(), Err(why)),
-            }
-        })
+    let ask = async |info: MemberInfo| {
+        let request = PlainRequest { method: "POST", path, content_type: "application/json", body };
+        let endpoints = endpoints(&info, security.as_ref()).into_iter().filter(Endpoint::is_tls);
+        match answer_of(&info.name, endpoints.collect(), request).await {
+            Ok((endpoint, answer)) => (info.name, endpoint, Ok(answer)),
+            Err(why) => (info.name, String::new(), Err(why)),
+        }
     };
-    all(others.map(ask).collect()).await
+    join_all(others.map(&ask)).await
 }
 
 #[cfg(any(feature = "gpio", feature = "page"))]
@@ -173,17 +165,15 @@ async fn answer_of(
     Err(last)
 }
 
-fn one(info: MemberInfo, security: Option<Arc<Security>>) -> Job<(NodeId, Answer)> {
-    Box::pin(async move {
-        let mut last = unknown("it publishes no address for clients");
-        for endpoint in endpoints(&info, security.as_ref()).into_iter().take(URLS_MAX) {
-            last = ask(&endpoint, &info).await;
-            if last.is_ok() {
-                break;
-            }
+async fn one(info: &MemberInfo, security: Option<&Arc<Security>>) -> (NodeId, Answer) {
+    let mut last = unknown("it publishes no address for clients");
+    for endpoint in endpoints(info, security).into_iter().take(URLS_MAX) {
+        last = ask(&endpoint, info).await;
+        if last.is_ok() {
+            break;
         }
-        (info.id, last)
-    })
+    }
+    (info.id, last)
 }
 
 /// https where there is an access: its addresses for HTTP take https as well.
@@ -228,23 +218,6 @@ fn is_of_this_machine(host: &str) -> bool {
 
 fn is_here(url: &str) -> bool {
     url.parse::<Endpoint>().is_ok_and(|endpoint| is_of_this_machine(endpoint.name()))
-}
-
-/// Waits for all of them at the same time.
-async fn all<T>(mut jobs: Vec<Job<T>>) -> Vec<T> {
-    let mut done = Vec::new();
-    poll_fn(|context| {
-        jobs.retain_mut(|job| match job.as_mut().poll(context) {
-            Poll::Ready(result) => {
-                done.push(result);
-                false
-            }
-            Poll::Pending => true,
-        });
-        if jobs.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    done
 }
 
 #[cfg(test)]

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use async_io::Timer;
-use futures_lite::future::{or, poll_once};
+use futures_lite::future::poll_once;
 
 use super::{
     At as _, Halt, Route, is_copied,
@@ -17,6 +16,7 @@ use crate::{
     },
     client::{ClientError, within},
     rpc::{Event, EventType, KeyValue, RangeRequest, WatchResponse},
+    signal,
 };
 
 /// A watch that brings nothing for this long has probably sent all history.
@@ -121,11 +121,7 @@ pub(super) async fn follow(
             if writer.position.stored_at != stored_at {
                 works(writer.position.revision);
             }
-            let silence = async {
-                Timer::after(wait).await;
-                None
-            };
-            message = or(async { Some(changes.next().await) }, silence).await;
+            message = signal::within(wait, changes.next()).await;
         }
         match (message.transpose().at(source)?, until) {
             (Some(Some(response)), _) => collect(response, &mut repeats, &mut held, writer).await?,

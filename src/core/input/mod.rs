@@ -12,6 +12,7 @@
 //! Not here: which settings there are, and their ranges.
 
 mod bare;
+pub mod chunked;
 mod duration;
 mod lines;
 mod number;

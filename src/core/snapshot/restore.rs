@@ -33,7 +33,7 @@ use crate::{
         self, Lease, Lmdb, LmdbOptions, ReceiveEnd, RevRecord, Store, TransferBase, TransferSlice,
         TransferTail,
     },
-    system::rename,
+    system::{rename, sync_directory},
     types::{
         Bugs, Bytes, ClusterId, EntryId, HardState, Index, KeyRev, LeaseId, Membership, NodeId, Revision,
         USERS, is_private,
@@ -227,10 +227,7 @@ impl Partial {
             return self.move_out(dir);
         }
         fs::rename(&made, dir)?;
-        match dir.parent() {
-            Some(parent) if parent != Path::new("") => sync_directory(parent),
-            _ => sync_directory(Path::new(".")),
-        }
+        sync_directory(dir.parent().unwrap_or(dir))
     }
 
     fn move_out(&self, dir: &Path) -> io::Result<()> {
@@ -269,10 +266,6 @@ impl Drop for Partial {
 /// Only the owner may read it, since values may be secrets.
 fn make_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)
-}
-
-fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 fn fill_store(

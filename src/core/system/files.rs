@@ -22,13 +22,20 @@ pub fn owner_only(path: &Path) {
     }
 }
 
-/// Writes a small file so that after a power cut it has either its old text or all of the new one.
-pub fn write_whole(folder: &Path, name: &str, text: &str) -> io::Result<()> {
-    let new = folder.join(format!("{name}.new"));
+/// Replaces a small file atomically and durably. Only its owner can read it.
+pub fn write_whole(path: &Path, text: &str) -> io::Result<()> {
+    let mut new = path.as_os_str().to_owned();
+    new.push(".new");
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+    // A temporary file that was left behind may have other permissions.
+    owner_only(new.as_ref());
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    rename(&new, &folder.join(name))
+    rename(new.as_ref(), path)
+}
+
+pub fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(if path == Path::new("") { Path::new(".") } else { path })?.sync_all()
 }
 
 /// Gives a synced file its name, and returns once that survives a power cut.
@@ -37,8 +44,7 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     // On FAT the size of a file is in its folder. Only a sync of the file itself writes it under the new name: without that, the file is
     // empty after a power cut.
     File::open(to)?.sync_all()?;
-    let folder = to.parent().filter(|folder| *folder != Path::new(""));
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    sync_directory(to.parent().unwrap_or(to))
 }
 
 #[cfg(test)]

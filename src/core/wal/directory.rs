@@ -22,7 +22,7 @@ use rustix::{
 };
 
 use super::disk::{Disk, Slot};
-use crate::system::{is_copied_on_write, overwrite_in_place, owner_only, rename};
+use crate::system::{is_copied_on_write, overwrite_in_place, owner_only, rename, sync_directory};
 
 /// Zeros are written in pieces of this size.
 const ZEROS_BYTES: usize = 64 << 10;
@@ -132,10 +132,6 @@ impl NewSlot {
 
 fn path_in(directory: &Path, slot: Slot) -> PathBuf {
     directory.join(format!("{slot}.seg"))
-}
-
-fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 impl Disk for Directory {

@@ -100,7 +100,7 @@ pub(super) fn rename(folder: &Path, names: &BTreeMap<String, String>) -> io::Res
             Some(new) => Some(Point { device: new.clone(), ..point }),
             None => names.values().all(|new| *new != point.device).then_some(point),
         });
-        write_whole(folder, &day, &String::from_iter(renamed.map(|point| line(&point))))?;
+        write_whole(&folder.join(&day), &String::from_iter(renamed.map(|point| line(&point))))?;
     }
     Ok(())
 }

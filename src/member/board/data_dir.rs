@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     snapshot::forget_unfinished,
     store::FileLock,
-    system::write_whole,
+    system::{sync_directory, write_whole},
     types::{ClusterId, NodeId, Start, Starts},
 };
 
@@ -243,7 +243,7 @@ impl DataDir {
                 .collect(),
         };
         let text = toml::to_string(&written).map_err(io::Error::other)?;
-        write_whole(&self.path, MEMBER, &format!("{HEAD}{text}"))
+        write_whole(&self.path.join(MEMBER), &format!("{HEAD}{text}"))
     }
 }
 
@@ -363,8 +363,7 @@ fn make(path: &Path) -> Result<(), OpenError> {
         Ok(_) => Err(OpenError(format!("{} is no directory: give another --data-dir", path.display()))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
-            let parent = path.parent().filter(|parent| *parent != Path::new(""));
-            sync_directory(parent.unwrap_or(Path::new("."))).map_err(failed)
+            sync_directory(path.parent().unwrap_or(path)).map_err(failed)
         }
         Err(error) => Err(io_error(path, "cannot be looked at", &error)),
     }
@@ -402,10 +401,6 @@ fn lock(path: &Path) -> Result<FileLock, OpenError> {
 /// The result of removing a file or folder that may not exist.
 pub(in crate::member) fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-}
-
-pub(in crate::member) fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 pub(in crate::member) fn io_error(path: &Path, what: &str, error: &io::Error) -> OpenError {

@@ -8,10 +8,7 @@ use std::{
     time::Duration,
 };
 
-use async_io::Timer;
-use futures_lite::future;
-
-use crate::{input::Url, system::is_own_address};
+use crate::{input::Url, signal::within, system::is_own_address};
 
 use crate::member::board::{
     addresses::{address_of_neighbour, address_outward, distinct},
@@ -93,10 +90,7 @@ pub(in crate::member) async fn publish<T>(member: Member) -> T {
             member.engine.look(|core| core.publish_client_urls(urls));
         }
         before = seen;
-        let pause = async {
-            Timer::after(LOOK_EVERY).await;
-        };
-        future::or(pause, member.until_accessible(!is_accessible)).await;
+        within(LOOK_EVERY, member.until_accessible(!is_accessible)).await;
     }
 }
 

@@ -504,15 +504,7 @@ const STOP_FLUSH_MAX: Duration = Duration::from_secs(20);
 
 /// True: the work was done in time.
 pub(in crate::member) async fn within(time: Duration, work: impl Future<Output = ()>) -> bool {
-    let done = async {
-        work.await;
-        true
-    };
-    let late = async {
-        Timer::after(time).await;
-        false
-    };
-    futures_lite::future::or(done, late).await
+    crate::signal::within(time, work).await.is_some()
 }
 
 /// Runs the member until it stops or fails.

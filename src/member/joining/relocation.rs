@@ -13,9 +13,7 @@
 //! ```
 
 use std::{
-    future::poll_fn,
     net::{IpAddr, SocketAddr},
-    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -25,7 +23,8 @@ use futures_lite::future::{or, zip};
 use crate::{
     logging::Reminder,
     mdns,
-    peer::{Asker, LocalBoxFuture, MemberList, PeerUrl, Tls},
+    peer::{Asker, MemberList, PeerUrl, Tls},
+    signal::{join_all, within},
     types::{Command, NodeId},
 };
 
@@ -168,28 +167,13 @@ impl Member {
             Err(why) => return log::warn!("cannot search for members: {why}"),
         };
         // Each of these takes long if the others have moved away, or a name server has.
-        let (named, known) = self.candidates(reach).into_iter().partition(|url| is_name(&url.host));
+        let (named, known): (Vec<_>, _) =
+            self.candidates(reach).into_iter().partition(|url| is_name(&url.host));
         let near = async { self.ask_all(&asker, neighbours().await).await };
-        let everywhere = zip(zip(self.ask_all(&asker, known), near), self.ask_by_name(&asker, named));
-        let searched = async {
-            everywhere.await;
-        };
-        let in_vain = async {
-            self.leader_change(false, Some(Instant::now() + SEARCH_MAX)).await;
-        };
-        or(searched, in_vain).await;
-    }
-
-    /// Asks the hosts with these names, all at the same time.
-    async fn ask_by_name(&self, asker: &Asker, mut urls: Vec<PeerUrl>) {
-        urls.truncate(NAMES_MAX);
-        let ask = |url| -> LocalBoxFuture<'_, ()> { Box::pin(self.ask_host(asker, url)) };
-        let mut asking: Vec<_> = urls.into_iter().map(ask).collect();
-        poll_fn(|context| {
-            asking.retain_mut(|one| one.as_mut().poll(context).is_pending());
-            if asking.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+        let by_name = join_all(named.into_iter().take(NAMES_MAX).map(|url| self.ask_host(&asker, url)));
+        let searched = async { drop(zip(zip(self.ask_all(&asker, known), near), by_name).await) };
+        let found = self.engine.until(|core| core.leader().is_some());
+        within(SEARCH_MAX, or(searched, found)).await;
     }
 
     /// The system's resolver may know a name of this network only by a name server that is gone, so mDNS is asked as well.

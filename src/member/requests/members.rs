@@ -83,16 +83,9 @@ impl Member {
         self.engine.look(|core| core.leader().is_some())
     }
 
-    /// Waits until there is a leader where there `had` been none, or none where there had been one: true. False: `at` has come. It
-    /// looks only when the member wakes anyway.
-    pub async fn leader_change(&self, had: bool, at: Option<Instant>) -> bool {
-        let mut is_changed = false;
-        let changed = self.engine.until(|core| {
-            is_changed = core.leader().is_some() != had;
-            is_changed || at.is_some_and(|at| Instant::now() >= at)
-        });
-        changed.await;
-        is_changed
+    /// Waits until `has_leader` no longer returns `had`.
+    pub async fn leader_change(&self, had: bool) {
+        self.engine.until(|core| core.leader().is_some() != had).await;
     }
 
     /// Waits until there has been no leader for three election timeouts, as etcd does for streams that require a leader. It

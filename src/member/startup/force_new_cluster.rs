@@ -17,13 +17,14 @@ use crate::{
     peer::BoardTls,
     snapshot,
     store::{Applying, Backend, Lmdb, Store},
+    system::sync_directory,
     types::{ClusterId, Entry, EntryId, Index, Membership, NodeId, Payload},
     wal,
 };
 
 use crate::member::{
     board::{
-        data_dir::{DataDir, Identity, draw, io_error, sync_directory, unless_missing},
+        data_dir::{DataDir, Identity, draw, io_error, unless_missing},
         open_error::OpenError,
         options::Options,
     },

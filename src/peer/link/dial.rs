@@ -16,11 +16,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_io::{Async, Timer};
+use async_io::Async;
 use futures_lite::future::or;
 use smol::{channel::bounded, lock::Semaphore};
 
-use crate::{input::Url, types::NodeId};
+use crate::{input::Url, signal::within, types::NodeId};
 
 use crate::peer::{
     protocol::{LOOKUP_MAX, Purpose, Refusal, STEADY, greeting_check},
@@ -137,24 +137,12 @@ async fn keep_connecting(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
         }
         // Other boards lost the peer at the same moment, so the pause is randomized.
         let time = backoff.next_pause().mul_f64(0.5 + shared.rng.borrow_mut().f64() / 2.0);
-        if pause(lane, time).await {
+        // The pause ends early if a new attempt makes sense.
+        if within(time, lane.again.raised()).await.is_some() {
             backoff.reset();
         }
         lane.queue.borrow_mut().up();
     }
-}
-
-/// Returns true if the pause ended early because a new attempt makes sense.
-async fn pause(lane: &Lane, time: Duration) -> bool {
-    let whole = async {
-        Timer::after(time).await;
-        false
-    };
-    let early = async {
-        lane.again.raised().await;
-        true
-    };
-    or(whole, early).await
 }
 
 /// Runs the session in a task of its own, so that it can still say goodbye when the dialling task ends because the peer was
@@ -220,12 +208,9 @@ pub(in crate::peer) async fn connect(
     url: &Url,
     found: io::Result<Vec<SocketAddr>>,
 ) -> Result<(Stream, Greetings), Trouble> {
-    let addresses = found?;
-    let late = async {
-        Timer::after(shared.limits.greeting_timeout).await;
-        Err(Trouble::Late)
-    };
-    or(greet(shared, peer, purpose, url, &addresses), late).await
+    within(shared.limits.greeting_timeout, greet(shared, peer, purpose, url, &found?))
+        .await
+        .ok_or(Trouble::Late)?
 }
 
 async fn greet(
@@ -277,11 +262,9 @@ pub(in crate::peer) async fn look_up(lookups: &Arc<Semaphore>, url: &Url) -> io:
     if let Ok(address) = url.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(address, url.port)]);
     }
-    let late = async {
-        Timer::after(LOOKUP_MAX).await;
-        Err(io::Error::new(io::ErrorKind::TimedOut, format!("{} could not be looked up in time", url.host)))
-    };
-    or(resolve(lookups, url), late).await
+    let late =
+        || io::Error::new(io::ErrorKind::TimedOut, format!("{} could not be looked up in time", url.host));
+    within(LOOKUP_MAX, resolve(lookups, url)).await.ok_or_else(late)?
 }
 
 /// IPv4 comes first, as when listening. The system's resolver blocks, so it runs on another thread. Few of these run at a time,

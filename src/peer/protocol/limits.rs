@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use async_io::Timer;
-use futures_lite::future::or;
+use crate::signal::within;
 
 /// Limits for the cost of peers.
 #[derive(Clone, Debug)]
@@ -106,10 +105,5 @@ pub(in crate::peer) fn in_time<T>(
     work: impl Future<Output = T>,
 ) -> impl Future<Output = Option<T>> {
     // The compiler would keep room for the work twice.
-    let work = Box::pin(work);
-    let late = async move {
-        Timer::after(time).await;
-        None
-    };
-    or(async { Some(work.await) }, late)
+    within(time, Box::pin(work))
 }

@@ -15,24 +15,20 @@
 //! The CA is not in the snapshot itself, because a snapshot holds only the store, which is the same on every member, and learners
 //! have it too.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::{fs, io, path::Path};
 
 use rcgen::KeyPair;
 use ring::hmac;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
 
 use crate::{
+    system::write_whole,
     tls::pem,
     types::{Bytes, ClusterId},
 };
 
 use super::{
-    BoardTls, CA_CERTIFICATE, CA_KEY, Folder, HttpsSigner, certificates,
-    files::{FILE_BYTES_MAX, write},
-    fits, hash,
+    BoardTls, CA_CERTIFICATE, CA_KEY, Folder, HttpsSigner, certificates, files::FILE_BYTES_MAX, fits, hash,
 };
 
 const ABOUT: &str = "# Keep this file secret: anyone who has it can admit boards to the cluster.";
@@ -108,10 +104,7 @@ impl CaCopy {
             pem("CERTIFICATE", ca) + &pem("PRIVATE KEY", key.serialized_der())
         });
         let text = format!("{ABOUT}\n{CLUSTER}{}\n{ca}{key}{https}", self.cluster);
-        let mut new = path.as_os_str().to_owned();
-        new.push(".new");
-        write(path, &PathBuf::from(new), &text)
-            .map_err(|error| format!("{} cannot be written: {error}", path.display()))
+        write_whole(path, &text).map_err(|error| format!("{} cannot be written: {error}", path.display()))
     }
 
     /// Shows a member that the caller could admit boards anyway, so that a snapshot may include the invitations. The proof tells

@@ -1,8 +1,8 @@
 //! A folder of keys and certificates in PEM. Errors are explained, and a power cut leaves either the old file or the new one.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Write},
+    fs::{self, DirBuilder},
+    io::{self},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
@@ -11,7 +11,10 @@ use rcgen::KeyPair;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
 
 use super::certificates;
-use crate::{system::rename, tls::pem};
+use crate::{
+    system::{rename, sync_directory, write_whole},
+    tls::pem,
+};
 
 /// Keys and certificates have a few hundred bytes. Anything larger is another file.
 pub(super) const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -44,7 +47,7 @@ impl Folder {
     pub(super) fn create(&self) -> Result<(), String> {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
         made.and_then(|()| fs::set_permissions(&self.0, fs::Permissions::from_mode(0o700)))
-            .and_then(|()| sync(self.0.parent().unwrap_or(Path::new("/"))))
+            .and_then(|()| sync_directory(self.0.parent().unwrap_or(Path::new("/"))))
             .map_err(|error| format!("{} cannot be made: {error}", self.0.display()))
     }
 
@@ -99,8 +102,8 @@ impl Folder {
     }
 
     fn keep(&self, name: &str, pem: &str) -> Result<(), String> {
-        let (path, new) = (self.path(name), self.path(&format!("{name}.new")));
-        write(&path, &new, pem).map_err(|error| format!("{} cannot be written: {error}", path.display()))
+        let path = self.path(name);
+        write_whole(&path, pem).map_err(|error| format!("{} cannot be written: {error}", path.display()))
     }
 
     /// Replaces the file `to`.
@@ -114,22 +117,8 @@ impl Folder {
         let path = self.path(name);
         let removed = match fs::remove_file(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            removed => removed.and_then(|()| sync(&self.0)),
+            removed => removed.and_then(|()| sync_directory(&self.0)),
         };
         removed.map_err(|error| format!("{} cannot be removed: {error}", path.display()))
     }
-}
-
-/// Writes a file atomically, readable for this user alone. `new` is the temporary file, in the same folder.
-pub(super) fn write(path: &Path, new: &Path, text: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(new)?;
-    // A file that was left there may have had other permissions.
-    file.set_permissions(fs::Permissions::from_mode(0o600))?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    rename(new, path)
-}
-
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
 }
