@@ -17,8 +17,12 @@ use solder::{
         Bugs, ClusterId, Command as Asked, Entry, EntryId, Index, Membership, NodeId, Payload, ProposalId,
         PutRequest,
     },
-    wal::{Directory, Known, Options, Record, Twin, Wal},
+    wal::{Directory, Known, Options, Record, Wal},
 };
+
+#[path = "../tests/support/sim_disk.rs"]
+pub mod sim_disk;
+use sim_disk::SimDisk;
 
 const RECORD_BYTES: usize = 200;
 const TOGETHER: u64 = 64;
@@ -77,7 +81,7 @@ fn group<D: solder::wal::Disk>(wal: &mut Wal<D>, index: u64, count: u64, members
 }
 
 fn syncs_of_a_group() {
-    let twin = Twin::new();
+    let twin = SimDisk::new();
     let mut wal = open(twin.clone());
     let before = twin.counts();
     group(&mut wal, 1, TOGETHER, &members());

@@ -19,5 +19,6 @@ pub mod support {
     pub mod golden;
     pub mod runner;
     pub mod seeds;
+    pub mod sim_disk;
     pub mod skip;
 }

@@ -14,6 +14,8 @@ mod checker_tests;
 pub mod checkers;
 #[path = "../support/seeds.rs"]
 pub mod seeds;
+#[path = "../support/sim_disk.rs"]
+pub mod sim_disk;
 mod simulator;
 
 use std::{

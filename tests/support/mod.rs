@@ -8,7 +8,7 @@
 //!              \--> http::Stream        an answer that does not end, chunk by chunk
 //! ```
 //!
-//! Nothing in this module depends on Solder's implementation. `SOLDER_UNDER_TEST=/usr/bin/etcd` runs the same tests against etcd;
+//! Except for `sim_disk`, nothing in this module depends on Solder's implementation. `SOLDER_UNDER_TEST=/usr/bin/etcd` runs the same tests against etcd;
 //! a failure there is a fault of the test.
 
 pub mod certificates;
@@ -24,5 +24,6 @@ pub mod net;
 pub mod runner;
 pub mod seeds;
 pub mod server;
+pub mod sim_disk;
 pub mod skip;
 pub mod wait;

@@ -1,7 +1,7 @@
 //! The few file-system operations that the log needs.
 //!
 //! A disk holds segments in numbered slots. All operations block, are complete when they return, and are never retried.
-//! `Directory` is the real disk. `Twin` (feature `testing`) loses, tears and fails on demand.
+//! `Directory` is the real disk. `SimDisk` in `tests/support` loses, tears and fails on demand.
 //!
 //! Not here: what the bytes mean.
 

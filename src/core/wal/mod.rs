@@ -53,8 +53,6 @@ mod salvage;
 mod scan;
 mod survey;
 mod text;
-#[cfg(feature = "testing")]
-mod twin;
 
 pub use batch::BatchHeader;
 pub use directory::{Directory, NewSlot};
@@ -68,5 +66,3 @@ pub use record::Record;
 pub use recovery::{Known, Recovered, RepairedHeader, TornTail, peek};
 pub use ring::{SLOTS_MAX, SPARES_MAX};
 pub use salvage::Plan;
-#[cfg(feature = "testing")]
-pub use twin::{Counts, Faults, Twin};

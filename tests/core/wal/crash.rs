@@ -3,9 +3,10 @@
 
 use solder::{
     types::{Bug, Bugs, EntryId},
-    wal::{Faults, Options, Record, Recovered, Twin, Wal, WalError},
+    wal::{Options, Record, Recovered, Wal, WalError},
 };
 
+use crate::support::sim_disk::{Faults, SimDisk};
 use crate::{
     support::seeds,
     wal::fixture::{Model, entry, hard_state, members, open, options},
@@ -13,7 +14,7 @@ use crate::{
 
 /// A board with its restarts.
 struct Board {
-    twin: Twin,
+    twin: SimDisk,
     rng: fastrand::Rng,
     options: Options,
     /// `durable` is what was certainly synced at some time, and `pending` the state after each batch that was written since.
@@ -43,7 +44,7 @@ impl Board {
         let options = Options { bugs, ..options(rng.u32(4..12)) };
         let (durable, pending) = (Model::default(), Vec::new());
         Board {
-            twin: Twin::new(),
+            twin: SimDisk::new(),
             rng,
             options,
             durable,
@@ -82,7 +83,7 @@ impl Board {
         Ok(())
     }
 
-    fn work(&mut self, mut wal: Wal<Twin>, recovered: Recovered) -> Verdict {
+    fn work(&mut self, mut wal: Wal<SimDisk>, recovered: Recovered) -> Verdict {
         self.seen.lives += 1;
         self.seen.torn += u32::from(recovered.warning.is_some());
         self.seen.headers += u32::from(!recovered.repaired.is_empty());
@@ -101,7 +102,7 @@ impl Board {
         Ok(())
     }
 
-    fn turn(&mut self, wal: &mut Wal<Twin>) -> Result<(), WalError> {
+    fn turn(&mut self, wal: &mut Wal<SimDisk>) -> Result<(), WalError> {
         let records = self.records();
         // A group may consist of several batches, and any number of the first ones may be durable.
         let mut model = self.durable.clone();
@@ -123,7 +124,7 @@ impl Board {
         wal.secure_room()
     }
 
-    fn apply(&mut self, wal: &mut Wal<Twin>) {
+    fn apply(&mut self, wal: &mut Wal<SimDisk>) {
         let last = self.durable.last().index.0;
         if self.rng.u8(..3) == 0 && last > self.applied {
             self.applied = self.rng.u64(self.applied..=last);

@@ -12,9 +12,10 @@ use std::{
 
 use solder::{
     types::EntryId,
-    wal::{Disk, Faults, Options, Plan, Record, Recovered, Slot, Twin, WalError},
+    wal::{Disk, Options, Plan, Record, Recovered, Slot, WalError},
 };
 
+use crate::support::sim_disk::{Faults, SimDisk};
 use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
 
 const BLOCK: usize = 4096;
@@ -28,7 +29,7 @@ struct Place {
 
 /// A disk that records where batches are written.
 struct Witness {
-    twin: Twin,
+    twin: SimDisk,
     places: Rc<RefCell<Vec<Place>>>,
 }
 
@@ -97,7 +98,7 @@ struct Sample {
 /// Makes a log of several segments, all of them reused, with entries, hard states and truncations.
 fn sample() -> Sample {
     let options = options(5);
-    let twin = Twin::new();
+    let twin = SimDisk::new();
     let places = Rc::new(RefCell::new(Vec::new()));
     let disk = Witness { twin: twin.clone(), places: places.clone() };
     let (mut wal, _) = open(disk, &options, 0, 1).expect("an empty disk");
@@ -139,8 +140,8 @@ fn story() -> Vec<Vec<Record>> {
 type Outcome = Result<Recovered, WalError>;
 
 impl Sample {
-    fn open_with(&self, slot: Slot, damage: impl FnOnce(&mut Vec<u8>)) -> (Twin, Outcome) {
-        let twin = Twin::of(self.files.iter().cloned());
+    fn open_with(&self, slot: Slot, damage: impl FnOnce(&mut Vec<u8>)) -> (SimDisk, Outcome) {
+        let twin = SimDisk::of(self.files.iter().cloned());
         twin.damage(slot, damage);
         let outcome = open(twin.clone(), &self.options, self.applied, 2).map(|(_, recovered)| recovered);
         (twin, outcome)
@@ -205,7 +206,7 @@ impl Sample {
     }
 
     /// Checks that a repaired log stays as it is when it is opened again.
-    fn check_again(&self, twin: Twin, expected: &Model) {
+    fn check_again(&self, twin: SimDisk, expected: &Model) {
         static OPENED: AtomicU64 = AtomicU64::new(0);
         if OPENED.fetch_add(1, Ordering::Relaxed).is_multiple_of(64) {
             let (_, recovered) = open(twin, &self.options, self.applied, 3).expect("repaired");
@@ -293,11 +294,11 @@ fn a_segment_without_any_valid_header_is_refused() {
 fn a_missing_file_is_refused() {
     let sample = sample();
     for slot in &sample.chain[..sample.chain.len() - 1] {
-        let twin = Twin::of(sample.files.iter().filter(|file| file.0 != *slot).cloned());
+        let twin = SimDisk::of(sample.files.iter().filter(|file| file.0 != *slot).cloned());
         let outcome = open(twin, &sample.options, 0, 2).map(|(_, recovered)| recovered);
         assert!(matches!(outcome, Err(WalError::Damaged { .. } | WalError::Gap { .. })), "{outcome:?}");
     }
-    let none = open(Twin::new(), &sample.options, 7, 2).map(|(_, recovered)| recovered);
+    let none = open(SimDisk::new(), &sample.options, 7, 2).map(|(_, recovered)| recovered);
     assert!(matches!(none, Err(WalError::Missing { .. })), "{none:?}");
 }
 
@@ -305,7 +306,8 @@ fn a_missing_file_is_refused() {
 fn the_log_of_another_member_is_refused() {
     let sample = sample();
     let options = Options { member: solder::types::NodeId(9), ..sample.options.clone() };
-    let outcome = open(Twin::of(sample.files), &options, sample.applied, 2).map(|(_, recovered)| recovered);
+    let outcome =
+        open(SimDisk::of(sample.files), &options, sample.applied, 2).map(|(_, recovered)| recovered);
     assert!(matches!(outcome, Err(WalError::Foreign { .. })), "{outcome:?}");
 }
 
@@ -346,7 +348,7 @@ fn a_salvaged_log_is_a_prefix_of_the_original() {
     assert!(salvaged > 20, "{salvaged}");
 }
 
-fn salvage(sample: &Sample, twin: &Twin, seed: u64) {
+fn salvage(sample: &Sample, twin: &SimDisk, seed: u64) {
     let mut disk = twin.clone();
     for power in 1..12 {
         let plan = Plan::make(&mut disk, &mut |_| {}).expect("readable");
@@ -384,7 +386,7 @@ fn any_bytes_can_be_opened_or_refused() {
             let length = u.int_in_range(0..=600)?.min(bytes.len() - from.max(to));
             bytes.copy_within(from..from + length, to);
         }
-        let outcome = open(Twin::of(files), &sample.options, u.int_in_range(0..=50)?, 2);
+        let outcome = open(SimDisk::of(files), &sample.options, u.int_in_range(0..=50)?, 2);
         if let Ok((_, recovered)) = outcome {
             assert!(recovered.entries.len() <= 50);
         }

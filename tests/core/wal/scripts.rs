@@ -8,17 +8,18 @@ use solder::{
         Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
         PutRequest, Term,
     },
-    wal::{Faults, Inspector, Known, Options, Plan, Record, Recovered, Slot, Twin, Wal},
+    wal::{Inspector, Known, Options, Plan, Record, Recovered, Slot, Wal},
 };
 
+use crate::support::sim_disk::{Faults, SimDisk};
 use crate::wal::fixture::{members, options};
 
 type Outcome = Result<String, Box<dyn Error>>;
 
 /// A board: its disk and, while it runs, its log.
 struct Story {
-    twin: Twin,
-    wal: Option<Wal<Twin>>,
+    twin: SimDisk,
+    wal: Option<Wal<SimDisk>>,
     options: Options,
     members: Membership,
     boots: u64,
@@ -61,10 +62,10 @@ impl Runner for Story {
 
 impl Story {
     fn new() -> Story {
-        Story { twin: Twin::new(), wal: None, options: options(6), members: members(), boots: 0 }
+        Story { twin: SimDisk::new(), wal: None, options: options(6), members: members(), boots: 0 }
     }
 
-    fn wal(&mut self) -> Result<&mut Wal<Twin>, Box<dyn Error>> {
+    fn wal(&mut self) -> Result<&mut Wal<SimDisk>, Box<dyn Error>> {
         self.wal.as_mut().ok_or("the log is not open".into())
     }
 

@@ -2,9 +2,10 @@
 
 use solder::{
     types::{Bugs, EntryId, Index},
-    wal::{Faults, Options, Record, SPARES_MAX, Slot, Twin, WalError},
+    wal::{Options, Record, SPARES_MAX, Slot, WalError},
 };
 
+use crate::support::sim_disk::{Faults, SimDisk};
 use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
 
 const SEGMENT: u64 = 5 * 4096;
@@ -13,14 +14,14 @@ fn full(capacity_bytes: u64) -> Faults {
     Faults { capacity_bytes: Some(capacity_bytes), ..Faults::default() }
 }
 
-fn found(twin: &Twin, options: &Options, applied: u64) -> Model {
+fn found(twin: &SimDisk, options: &Options, applied: u64) -> Model {
     open(twin.clone(), options, applied, 9).expect("a good log").1.into()
 }
 
 #[test]
 fn a_full_disk_at_every_allocation() {
     for segments in 0..8 {
-        let (twin, options) = (Twin::new(), options(5));
+        let (twin, options) = (SimDisk::new(), options(5));
         // This is not a whole number of segments, so the last one does not fit.
         twin.set_faults(full(segments * SEGMENT + SEGMENT / 2));
         let (mut model, mut index) = (Model::default(), 1);
@@ -64,7 +65,7 @@ fn a_full_disk_at_every_allocation() {
 }
 
 /// Changes the first segment into one that an older build began, which did not know marks.
-fn age(twin: &Twin) {
+fn age(twin: &SimDisk) {
     twin.damage(Slot(0), |file| {
         for header in file[..2 * 4096].chunks_exact_mut(4096) {
             header[8..12].copy_from_slice(&1u32.to_le_bytes());
@@ -77,7 +78,7 @@ fn age(twin: &Twin) {
 /// There is no space for the new segment that marks need. Entries and votes must still be written.
 #[test]
 fn an_older_segment_on_a_full_disk_continues_without_marks() {
-    let (twin, options) = (Twin::new(), options(6));
+    let (twin, options) = (SimDisk::new(), options(6));
     twin.set_faults(full(6 * 4096));
     drop(open(twin.clone(), &options, 0, 1).expect("one segment fits"));
     age(&twin);
@@ -103,7 +104,7 @@ fn an_older_segment_on_a_full_disk_continues_without_marks() {
 
 #[test]
 fn a_group_that_does_not_fit_is_not_written_at_all() {
-    let (twin, options) = (Twin::new(), options(5));
+    let (twin, options) = (SimDisk::new(), options(5));
     twin.set_faults(full(2 * SEGMENT));
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("two segments fit");
     let before = twin.counts();
@@ -127,7 +128,7 @@ fn a_group_that_does_not_fit_is_not_written_at_all() {
 #[test]
 fn a_full_disk_that_copies_on_write() {
     for seed in 0..60 {
-        let (twin, options, mut rng) = (Twin::new(), options(5), fastrand::Rng::with_seed(seed));
+        let (twin, options, mut rng) = (SimDisk::new(), options(5), fastrand::Rng::with_seed(seed));
         let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
         let mut model = Model::default();
         for index in 1..=40 {
@@ -165,7 +166,7 @@ fn a_full_disk_that_copies_on_write() {
 
 #[test]
 fn a_failed_sync_is_final() {
-    let (twin, options) = (Twin::new(), options(5));
+    let (twin, options) = (SimDisk::new(), options(5));
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
     wal.write(&[entry(1, 1, 10)], &members()).expect("room");
     twin.set_faults(Faults { sync_fails: true, ..Faults::default() });
@@ -186,7 +187,7 @@ fn a_failed_sync_is_final() {
 #[test]
 fn data_that_only_a_failed_sync_left_in_memory_is_not_trusted() {
     for seed in 0..100 {
-        let (twin, options) = (Twin::new(), options(5));
+        let (twin, options) = (SimDisk::new(), options(5));
         let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
         twin.crash(&mut fastrand::Rng::with_seed(seed));
         wal.write(&[entry(1, 1, 6000)], &members()).expect("room");
@@ -202,7 +203,7 @@ fn data_that_only_a_failed_sync_left_in_memory_is_not_trusted() {
 
 #[test]
 fn writes_of_a_killed_process_are_synced_before_they_count() {
-    let (twin, options) = (Twin::new(), options(5));
+    let (twin, options) = (SimDisk::new(), options(5));
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
     wal.write(&[entry(1, 1, 10)], &members()).expect("room");
     drop(wal);
@@ -216,7 +217,7 @@ fn writes_of_a_killed_process_are_synced_before_they_count() {
 
 #[test]
 fn failing_writes_and_reads_are_final() {
-    let (twin, options) = (Twin::new(), options(5));
+    let (twin, options) = (SimDisk::new(), options(5));
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
     twin.set_faults(Faults { write_fails: true, ..Faults::default() });
     let failed = wal.write(&[entry(1, 1, 10)], &members()).expect_err("the disk fails");
@@ -232,7 +233,7 @@ fn failing_writes_and_reads_are_final() {
 #[test]
 #[should_panic(expected = "batch 2 is written before the one before is durable")]
 fn a_second_write_before_the_sync_is_our_fault() {
-    let (mut wal, _) = open(Twin::new(), &options(5), 0, 1).expect("an empty disk");
+    let (mut wal, _) = open(SimDisk::new(), &options(5), 0, 1).expect("an empty disk");
     wal.write(&[entry(1, 1, 10)], &members()).expect("room");
     let _ = wal.write(&[entry(1, 2, 10)], &members());
 }
@@ -240,7 +241,7 @@ fn a_second_write_before_the_sync_is_our_fault() {
 /// Segments are reused five thousand times. Remains of earlier lives never reappear, and there are always few files.
 #[test]
 fn segments_can_be_reused_any_number_of_times() {
-    let (twin, options) = (Twin::new(), options(4));
+    let (twin, options) = (SimDisk::new(), options(4));
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
     let (mut model, mut rng) = (Model::default(), fastrand::Rng::with_seed(7));
     for index in 1..=5000 {
@@ -266,7 +267,7 @@ fn segments_can_be_reused_any_number_of_times() {
 
 #[test]
 fn the_log_grows_with_a_lagging_store_and_shrinks_again() {
-    let (twin, options) = (Twin::new(), options(4));
+    let (twin, options) = (SimDisk::new(), options(4));
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
     for index in 1..=40 {
         wal.write(&[entry(1, index, 5000)], &members()).expect("room");
@@ -293,7 +294,7 @@ fn the_log_grows_with_a_lagging_store_and_shrinks_again() {
 #[test]
 fn one_small_record_is_one_block_and_one_sync() {
     let options = Options { segment_bytes: Options::SEGMENT_BYTES, ..options(4) };
-    let twin = Twin::new();
+    let twin = SimDisk::new();
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
     let before = twin.counts();
     wal.write(&[entry(1, 1, 200)], &members()).expect("room");
@@ -316,7 +317,7 @@ fn one_small_record_is_one_block_and_one_sync() {
 #[test]
 fn a_large_group_is_several_batches() {
     let options = Options { segment_bytes: Options::SEGMENT_BYTES_MIN, bugs: Bugs::default(), ..options(4) };
-    let twin = Twin::new();
+    let twin = SimDisk::new();
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
     let before = twin.counts();
     let largest = solder::types::limits::COMMAND_BYTES_MAX;
@@ -331,7 +332,7 @@ fn a_large_group_is_several_batches() {
 
 #[test]
 fn segments_of_another_size_are_replaced_as_they_are_released() {
-    let (twin, small, large) = (Twin::new(), options(4), options(8));
+    let (twin, small, large) = (SimDisk::new(), options(4), options(8));
     let (mut wal, _) = open(twin.clone(), &small, 0, 1).expect("an empty disk");
     let mut model = Model::default();
     for index in 1..=10 {

@@ -7,7 +7,6 @@ use solder::{
     raft::Role,
     replica::Event,
     types::{Bytes, EntryId, Index, Membership, MembershipChange, NodeId},
-    wal::Faults,
 };
 
 use super::{
@@ -20,6 +19,7 @@ use super::{
     trace,
     world::{Happening, World},
 };
+use crate::sim_disk::Faults;
 
 /// The most boards in one world, including lost ones.
 const BOARDS_MAX: usize = 12;

@@ -12,6 +12,7 @@ use solder::{
 };
 
 use super::fixture::{get, options, put, run_to_end, with, with_opened};
+use crate::support::sim_disk::{Faults, SimDisk};
 
 /// A task may be polled at any time, for example because it also waits for its connection.
 async fn polled_all_the_time<T>(work: impl Future<Output = T>) -> T {
@@ -37,7 +38,7 @@ async fn put_in_the_end(member: &Member) {
 struct Twins {
     _dir: tempfile::TempDir,
     options: Options,
-    disk: wal::Twin,
+    disk: SimDisk,
     database: Arc<store::Twin>,
 }
 
@@ -46,7 +47,7 @@ impl Twins {
         let dir = tempfile::tempdir().unwrap();
         let mut options = options(dir.path());
         change(&mut options);
-        Twins { options, _dir: dir, disk: wal::Twin::new(), database: Arc::new(store::Twin::new()) }
+        Twins { options, _dir: dir, disk: SimDisk::new(), database: Arc::new(store::Twin::new()) }
     }
 
     fn open(&self) -> member::Opened {
@@ -121,7 +122,7 @@ fn a_full_log_refuses_and_goes_on() {
     let (disk, database) = (twins.disk.clone(), twins.database.clone());
     with_opened(twins.open(), |member, _| async move {
         put(&member, "first", "1").await.unwrap();
-        disk.set_faults(wal::Faults { capacity_bytes: Some(0), ..wal::Faults::default() });
+        disk.set_faults(Faults { capacity_bytes: Some(0), ..Faults::default() });
         let value = "v".repeat(100_000);
         // While the database takes the entries, the log uses its segments again.
         for number in 0..200 {
@@ -146,7 +147,7 @@ fn a_full_log_refuses_and_goes_on() {
             assert!(kept < 200, "a log without end");
         }
         assert_eq!(get(&member, "first").await.as_deref(), Some("1"), "reads go on");
-        disk.set_faults(wal::Faults::default());
+        disk.set_faults(Faults::default());
         database.set_fault(None);
         put_in_the_end(&member).await;
         assert_eq!(get(&member, "key0").await, Some(value));
@@ -160,7 +161,7 @@ fn a_failed_sync_ends_the_member_and_acknowledges_nothing() {
     let failure = run_to_end(twins.open(), |member| async move {
         member.ready().await;
         put(&member, "a", "1").await.unwrap();
-        disk.set_faults(wal::Faults { sync_fails: true, ..wal::Faults::default() });
+        disk.set_faults(Faults { sync_fails: true, ..Faults::default() });
         let kept = put(&member, "a", "2").await;
         panic!("answered {kept:?}");
     });

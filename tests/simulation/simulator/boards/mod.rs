@@ -38,6 +38,7 @@ use super::{
     trace,
     world::{Happening, World},
 };
+use crate::sim_disk::{Faults, SimDisk};
 
 /// The most writes that may wait for the disk, however long it does not respond.
 const APPENDS_MAX: usize = 1024;
@@ -46,7 +47,7 @@ const APPENDS_MAX: usize = 1024;
 pub(super) struct Board {
     pub(super) id: NodeId,
     genesis: Membership,
-    pub(super) disk: wal::Twin,
+    pub(super) disk: SimDisk,
     pub(super) database: Database,
     /// The marks of committed entries that are on this disk.
     marks: Marks,
@@ -74,7 +75,7 @@ pub(super) struct Board {
 
 /// A copy of everything in a board's storage.
 pub(super) struct Image {
-    disk: wal::Twin,
+    disk: SimDisk,
     database: Database,
     marks: Marks,
     starts: Starts,
@@ -92,7 +93,7 @@ pub(super) struct Running {
     pub(super) replica: Replica,
     pub(super) store: Store,
     backend: Arc<dyn Backend>,
-    wal: Wal<wal::Twin>,
+    wal: Wal<SimDisk>,
     appends: Vec<Append>,
     /// The log is being written and synced up to this ticket.
     syncing: Option<Ticket>,
@@ -156,7 +157,7 @@ impl Board {
         self.paused_until = self.paused_until.min(now);
         self.slow_until = self.slow_until.min(now);
         self.full_until = self.full_until.min(now);
-        self.disk.set_faults(wal::Faults::default());
+        self.disk.set_faults(Faults::default());
         self.database.set_full(false);
         self.full_since = None;
     }

@@ -21,6 +21,7 @@ use super::{
     },
     Board, Flush, Image, Probe, Running, Step,
 };
+use crate::sim_disk::SimDisk;
 
 const CLUSTER: ClusterId = ClusterId(0x50_1d);
 
@@ -33,7 +34,7 @@ impl World {
             timing: self.timing,
             ticks: 0,
             genesis,
-            disk: wal::Twin::new(),
+            disk: SimDisk::new(),
             database: Database::new(self.knobs.lmdb),
             marks: Marks::default(),
             starts: Starts::default(),
@@ -184,7 +185,7 @@ impl World {
     pub(in super::super) fn copy_storage(&self, id: NodeId) -> Option<Image> {
         let board = &self.boards[&id];
         let database = board.database.copy()?;
-        let (disk, marks) = (wal::Twin::of(board.disk.files()), board.marks);
+        let (disk, marks) = (SimDisk::of(board.disk.files()), board.marks);
         Some(Image { disk, database, marks, starts: board.starts.clone() })
     }
 

@@ -15,16 +15,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use super::{
-    disk::{Disk, Slot},
-    format::BLOCK,
-};
+use solder::wal::{BLOCK, Disk, Slot};
 
 const SECTOR: usize = 512;
 
-/// See the module.
 #[derive(Clone, Default)]
-pub struct Twin(Arc<Mutex<State>>);
+pub struct SimDisk(Arc<Mutex<State>>);
 
 /// The faults from now on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,14 +65,14 @@ struct File {
     lost: BTreeSet<usize>,
 }
 
-impl Twin {
-    pub fn new() -> Twin {
-        Twin::default()
+impl SimDisk {
+    pub fn new() -> SimDisk {
+        SimDisk::default()
     }
 
     /// A disk that holds these files, durably.
-    pub fn of(files: impl IntoIterator<Item = (Slot, Vec<u8>)>) -> Twin {
-        let twin = Twin::new();
+    pub fn of(files: impl IntoIterator<Item = (Slot, Vec<u8>)>) -> SimDisk {
+        let twin = SimDisk::new();
         twin.state().files = files.into_iter().map(|(slot, bytes)| (slot, File::durable(bytes))).collect();
         twin
     }
@@ -216,7 +212,7 @@ fn off() -> io::Error {
     io::Error::other("the power went")
 }
 
-impl Disk for Twin {
+impl Disk for SimDisk {
     fn list(&mut self) -> io::Result<Vec<(Slot, u64)>> {
         let state = self.state();
         Ok(state.files.iter().map(|(&slot, file)| (slot, file.live.len() as u64)).collect())
