@@ -4,6 +4,8 @@
 
 #[path = "../tests/checkers/mod.rs"]
 pub mod checkers;
+#[path = "../tests/support/sim_disk.rs"]
+pub mod sim_disk;
 #[path = "../tests/simulation/simulator/mod.rs"]
 mod simulator;
 

@@ -41,6 +41,7 @@ pub use self::{
     calls::{Declared, calls},
     discovery::Options as DiscoveryOptions,
     monitoring::{Count, Monitor, Waiting, WearOptions, watch_wear},
+    overview::summarize,
     routes::paths,
 };
 
@@ -136,6 +137,7 @@ pub struct Shared {
     wrong_credentials: RefCell<RateLimit>,
     passwords: Passwords,
     services: Option<crate::services::Handle>,
+    catalogue: crate::services::Catalogue,
     #[cfg(feature = "gpio")]
     devices: Option<crate::devices::View>,
     overview: overview::State,
@@ -252,6 +254,7 @@ impl Api {
             turns,
             wrong_credentials,
             services: None,
+            catalogue: crate::services::Catalogue::new(member::Cluster::new(&member)),
             #[cfg(feature = "gpio")]
             devices: None,
             overview: overview::State::default(),
@@ -297,13 +300,14 @@ impl Api {
 
     /// Adds why, if this member has no leader, its cluster is not founded yet, voters are missing, or a disk is full.
     fn explain(&self, refusal: Refusal) -> Refusal {
-        let stuck = || refusal.is_for_lack_of_leader().then(|| self.member.why_stuck()).flatten();
+        let stuck =
+            || refusal.is_for_lack_of_leader().then(|| Some(self.member.why_stuck()?.to_string())).flatten();
         let others = || match refusal.error {
             Some(Error::UnhealthyCluster | Error::NotEnoughStartedMembers | Error::TransferTimeout) => {
-                self.member.missing_voters()
+                Some(self.member.missing_voters()?.to_string())
             }
             Some(Error::NoSpace) => self.member.why_no_room(),
-            _ if refusal.code == Code::DeadlineExceeded => self.member.why_behind(),
+            _ if refusal.code == Code::DeadlineExceeded => Some(self.member.why_stale()?.to_string()),
             _ => None,
         };
         let explanation = refusal.explanation.clone().or_else(stuck).or_else(others);

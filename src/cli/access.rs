@@ -101,7 +101,7 @@ fn advise_after(revoked: &AccessEndResponse, are_wires_removed: bool) {
     }
     if !revoked.unaware.is_empty() {
         tell!(
-            "Warning: cannot be reached now, and accepts the access until it is back: {}",
+            "Warning: these boards are offline or out of date, and accept the token until they catch up: {}",
             revoked.unaware.join(", ")
         );
     }

@@ -17,6 +17,7 @@ use super::{
 use crate::{
     client::{Client, ClientError},
     member,
+    rpc::conditions::FORMING,
     rpc::{AlarmMember, AlarmRequest, HashKVRequest, RangeRequest, ResponseHeader},
     signal::join_all,
     types::explained,
@@ -158,7 +159,8 @@ async fn check(client: Client, target: &Target) -> Health {
 
 /// Why a cluster accepts reads and no writes: some of the boards that found it are still missing.
 async fn founding(client: &Client) -> Option<String> {
-    client.status().await.ok()?.founding().map(str::to_owned)
+    let conditions = client.conditions().await.ok()?;
+    conditions.iter().find(|condition| condition.is(FORMING)).map(ToString::to_string)
 }
 
 async fn alarms(client: &Client) -> Result<(), String> {

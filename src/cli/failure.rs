@@ -19,9 +19,6 @@ pub(super) enum Status {
     BadArguments = 128,
 }
 
-/// What helps where no connection is taken.
-pub(super) const NO_SERVER: &str = "is a server running there? `solder serve` starts one";
-
 /// One line for standard error, and the exit status. Without a line, the reason was printed already.
 #[derive(Clone, Debug)]
 pub(super) struct Failure {
@@ -68,7 +65,10 @@ impl Failure {
             {
                 Failure::new(status, error)
             }
-            ClientError::Unreachable(_) => Failure::new(status, format_args!("{error}: {NO_SERVER}")),
+            ClientError::Unreachable(tried) => Failure::new(
+                status,
+                format_args!("{error}: {}", super::unit::server_down(tried.iter().map(|(at, _)| &**at))),
+            ),
             ClientError::Broken { what, .. }
                 if ["UnknownCA", "Certificate", "DecryptError"].iter().any(|alert| what.contains(alert)) =>
             {

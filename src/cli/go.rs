@@ -103,11 +103,7 @@ fn digits(input: &[u8], count: usize, radix: u32) -> Option<(u32, &[u8])> {
 
 /// `--hex`: every byte as `\x6b`.
 pub(super) fn hex(bytes: &[u8]) -> String {
-    let mut out = String::new();
-    for byte in bytes {
-        let _ = write!(out, "\\x{byte:02x}");
-    }
-    out
+    bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
 }
 
 /// `1.5s`, `923.802µs`, `1m0.5s`.

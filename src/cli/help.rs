@@ -17,7 +17,7 @@ pub(super) const GET_STARTED: &str = "Get started:
 
 /// Every command must be in one of these groups, or the help omits its heading.
 const GROUPS: [(&str, &[&str]); 8] = [
-    ("Run a board", &["status", "serve", "join", "restore", "check-config", "discovery", "demo"]),
+    ("Run a board", &["status", "serve", "join", "restore", "recover", "check-config", "discovery", "demo"]),
     ("Devices and services", &["gpio", "service", "run-device", "fail-safe"]),
     ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease"]),
     ("Built on keys", &["lock", "elect", "render", "queue", "mirror"]),

@@ -8,7 +8,7 @@
 
 use std::{
     fs::{self, DirBuilder},
-    io::{self, Write as _},
+    io,
     net::IpAddr,
     os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
     path::PathBuf,

@@ -108,6 +108,11 @@ enum Command {
     ///
     /// The board's current data is moved to a backup. Solder must run as a systemd service on this board.
     Restore(restore::Arguments),
+    /// Continue with this board alone after the others are lost for good
+    ///
+    /// Use this as a last resort, when the cluster has no quorum. Writes that only the other boards have received are lost. The old
+    /// data directory is kept as a backup. Solder must run as a systemd service on this board.
+    Recover(restore::recover::Arguments),
     /// Log in to a cluster using a URL from 'solder access new'.
     Login(login::Arguments),
     /// Delete the credentials that 'solder login' saved.
@@ -191,11 +196,23 @@ fn without_globals(command: clap::Command) -> clap::Command {
     let globals = command.get_arguments().filter(|argument| argument.is_global_set());
     let hidden: Vec<clap::Arg> = globals.map(|argument| argument.clone().hide(true)).collect();
     let hide = |command: clap::Command| command.args(&hidden);
-    ["serve", "join", "restore", "login", "logout", "check-config", "demo", "wal", "completion", "man"]
-        .into_iter()
-        .chain(["run-device", "fail-safe"].into_iter().filter(|_| cfg!(feature = "gpio")))
-        .fold(command, |command, name| command.mut_subcommand(name, hide))
-        .mut_subcommand("discovery", |command| command.mut_subcommand("serve", hide))
+    [
+        "serve",
+        "join",
+        "restore",
+        "recover",
+        "login",
+        "logout",
+        "check-config",
+        "demo",
+        "wal",
+        "completion",
+        "man",
+    ]
+    .into_iter()
+    .chain(["run-device", "fail-safe"].into_iter().filter(|_| cfg!(feature = "gpio")))
+    .fold(command, |command, name| command.mut_subcommand(name, hide))
+    .mut_subcommand("discovery", |command| command.mut_subcommand("serve", hide))
 }
 
 fn run(arguments: Arguments) -> Result<(), Failure> {
@@ -203,6 +220,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Serve(flags) => serve::run(&flags).map_err(Failure::daemon),
         Command::Join(arguments) => join::run(arguments),
         Command::Restore(arguments) => restore::run(&arguments),
+        Command::Recover(arguments) => restore::recover::run(&arguments),
         Command::Login(given) => login::run(given, &arguments.globals),
         Command::Logout => login::logout(),
         Command::CheckConfig(flags) => check_config::run(&flags).map_err(Failure::daemon),

@@ -13,11 +13,11 @@ use async_io::Timer;
 use clap::{Args, Subcommand};
 use futures_lite::future::or;
 
-use super::{Failure, Format, Output, Session, child, failure::NO_SERVER, go};
+use super::{Failure, Format, Output, Session, child, failure::is_unanswered, go, unit::server_down};
 use crate::{
-    client::{Endpoint, PlainRequest, ask_plain},
-    rpc::{EventType, RangeResponse, WatchCreateRequest},
-    services::{Instance, SERVICES, Service, of_key, plain_name},
+    client::{ClientError, Endpoint, PlainRequest, ask_plain},
+    rpc::{EventType, RangeRequest, RangeResponse, WatchCreateRequest},
+    services::{Instance, Listing, SERVICES, Service, of_key, plain_name},
     system::is_own_address,
     types::KeyRange,
 };
@@ -128,7 +128,13 @@ fn body(pairs: &BTreeMap<String, String>) -> String {
 pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
     match (&command, session.style.format) {
         (_, Format::Simple) => {}
-        (Command::List { service }, Format::Json) => return list_json(service.as_deref(), session).await,
+        (Command::List { service }, Format::Json) => {
+            Output::new().line(
+                serde_json::to_string(&listing(service.as_deref(), session).await?)
+                    .expect("names and instances"),
+            );
+            return Ok(());
+        }
         (_, format) => return Err(format.unsupported()),
     }
     match command {
@@ -184,7 +190,9 @@ impl Board<'_> {
 
     async fn page(&self, method: &str, path: &str, body: &str) -> Result<String, Failure> {
         let request = PlainRequest { method, path, content_type: "application/json", body };
-        let answer = ask_plain(self.endpoint, request, self.timeout).await.map_err(unreached)?;
+        let answer = ask_plain(self.endpoint, request, self.timeout)
+            .await
+            .map_err(|error| unreached(self.endpoint, error))?;
         let text = String::from_utf8_lossy(&answer.body).trim_end().to_owned();
         match answer.status {
             200 => Ok(text),
@@ -221,11 +229,11 @@ impl Board<'_> {
     }
 }
 
-fn unreached(error: String) -> Failure {
+fn unreached(endpoint: &Endpoint, error: String) -> Failure {
     if error.contains("certificate") {
         Failure::error(error)
     } else {
-        Failure::error(format_args!("{error}: {NO_SERVER}"))
+        Failure::error(format_args!("{error}: {}", server_down([&*endpoint.to_string()])))
     }
 }
 
@@ -261,12 +269,47 @@ fn seen(instance: &Instance) -> String {
     format!("({}): {}", place(instance), state(instance))
 }
 
+/// Asks the server instead of reading the keys, because it also knows the services of offline boards, and probes if it is not current.
+async fn listing(service: Option<&str>, session: &Session) -> Result<Listing, Failure> {
+    let KeyRange { key, range_end } = range(service)?;
+    let path = format!("/{}", String::from_utf8_lossy(&key).trim_end_matches('/'));
+    let parse = |text: &str| match service {
+        Some(_) => serde_json::from_str(text)
+            .map(|instances| Listing::from([(path[SERVICES.len() + 1..].to_owned(), instances)])),
+        None => serde_json::from_str(text),
+    };
+    // A linearizable read selects a board that is current, and waits until that board has all changes.
+    let client = session.client.impatient();
+    let stored = match client.range(&RangeRequest { key, range_end, ..RangeRequest::default() }).await {
+        Err(error) if is_unanswered(&error) => {
+            session.tell_own_view("services").await;
+            RangeResponse::default()
+        }
+        stored => stored?,
+    };
+    match client.page("GET", &path).await {
+        Ok(text) => {
+            parse(&text).map_err(|error| Failure::error(format_args!("the response is invalid: {error}")))
+        }
+        // There is no such service, or the server is etcd.
+        Err(ClientError::Refused { message, .. }) if message.contains("answered 404") => {
+            let mut all = Listing::new();
+            instances(&stored).for_each(|(service, board, instance)| {
+                drop(all.entry(service.into()).or_default().insert(board.into(), instance))
+            });
+            Ok(all)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
 async fn list(service: Option<&str>, session: &Session) -> Result<(), Failure> {
-    let answer = session.range(range(service)?, "services").await?;
     let mut rows = vec![["SERVICE", "BOARD", "PLACE", "TAGS", "STATE"].map(str::to_owned)];
-    for (service, board, instance) in instances(&answer) {
-        let tags = instance.tags.join(",");
-        rows.push([service.to_owned(), board.to_owned(), place(&instance), tags, state(&instance)]);
+    for (service, instances) in listing(service, session).await? {
+        let row = |(board, one): (String, Instance)| {
+            [service.clone(), board, place(&one), one.tags.join(","), state(&one)]
+        };
+        rows.extend(instances.into_iter().map(row));
     }
     if rows.len() == 1 {
         return Err(Failure::error(match service {
@@ -280,20 +323,9 @@ async fn list(service: Option<&str>, session: &Session) -> Result<(), Failure> {
     Ok(())
 }
 
-/// As `GET /services` has it.
-async fn list_json(service: Option<&str>, session: &Session) -> Result<(), Failure> {
-    let answer = session.range(range(service)?, "services").await?;
-    let mut all: BTreeMap<&str, BTreeMap<&str, Instance>> = BTreeMap::new();
-    for (service, board, instance) in instances(&answer) {
-        all.entry(service).or_default().insert(board, instance);
-    }
-    Output::new().line(serde_json::to_string(&all).expect("names and instances"));
-    Ok(())
-}
-
 async fn resolve(service: &str, session: &Session) -> Result<(), Failure> {
-    let answer = session.range(range(Some(service))?, "services").await?;
-    let all: Vec<Instance> = instances(&answer).map(|(_, _, instance)| instance).collect();
+    let all: Vec<Instance> =
+        listing(Some(service), session).await?.into_values().flat_map(BTreeMap::into_values).collect();
     let mut output = Output::new();
     let healthy = all.iter().filter(|instance| instance.healthy);
     let lines = healthy.map(|instance| output.line(place(instance))).count();

@@ -6,7 +6,7 @@
 
 use std::fmt::Display;
 
-use super::{Failure, Session, failure::NO_SERVER};
+use super::{Failure, Session, unit::server_down};
 use crate::{
     client::{Client, ClientError, Endpoint},
     input::Url,
@@ -146,7 +146,9 @@ impl Target {
                     why.join(", ")
                 )
             }
-            (ClientError::Unreachable(_), None) => format!("{error}: {NO_SERVER}"),
+            (ClientError::Unreachable(_), None) => {
+                format!("{error}: {}", server_down([&*self.endpoint.to_string()]))
+            }
             (ClientError::DeadlineExceeded, _) => {
                 format!(
                     "{error}: it accepts connections but does not answer: check whether its process is stopped or its disk is stuck"

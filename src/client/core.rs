@@ -140,7 +140,11 @@ impl Client {
         let (body, time) = (rpc::encode(message), self.options.command_timeout);
         let headers: &[_] = if self.wants_leader { &[WANTS_LEADER] } else { &[] };
         let request = Request { method: "POST", path, headers, content_type: JSON, body: &body };
-        let goes_on = |error: &ClientError| kind == Kind::Read && error.is_transient();
+        let goes_on = |error: &ClientError| match error {
+            // The write was rejected, so it is safe to repeat. The other boards may have space.
+            ClientError::Refused { message, .. } if *message == Error::NoSpace.to_string() => true,
+            error => kind == Kind::Read && error.is_transient(),
+        };
         let (connection, moves, answer) = self.ask_in_turn(&request, kind, time, goes_on).await?;
         let decoded = rpc::decode(&answer).map_err(|error| not_understood(&connection, &error));
         // The connection is kept for the next call, unless another endpoint is to be asked first by now.

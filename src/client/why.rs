@@ -4,10 +4,15 @@ use std::time::Duration;
 
 use super::{Client, ClientError, Endpoint, Options};
 use crate::{
-    rpc::{MemberListRequest, MemberListResponse, StatusResponse},
+    rpc::{
+        Condition, ConditionsRequest, MemberListRequest, MemberListResponse,
+        conditions::{BOARD_OFFLINE, NO_LEADER},
+    },
     signal::join_all,
-    types::notes::MISSING_VOTERS,
 };
+
+/// An endpoint, and its response.
+type Report = (String, Result<Vec<Condition>, ClientError>);
 
 /// The timeout for each endpoint; all are asked at the same time. A status waits for nothing.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -30,22 +35,35 @@ impl Client {
         }
     }
 
-    /// Asks all endpoints for their status. Returns one line that says why the cluster cannot answer, and which endpoints do
-    /// not answer themselves; `None`: no problem is known.
+    /// The conditions that the first reachable member knows of. Older versions and etcd are asked for their status instead.
+    pub async fn conditions(&self) -> Result<Vec<Condition>, ClientError> {
+        let status = match self.call(&ConditionsRequest {}).await {
+            Err(ClientError::Refused { .. }) => self.status().await?,
+            response => return Ok(response?.conditions),
+        };
+        let mut conditions: Vec<_> = status.notes.iter().map(|note| Condition::from_note(note)).collect();
+        if status.leader == 0 && !conditions.iter().any(Condition::blocks_writes) {
+            conditions
+                .push(NO_LEADER.with("no leader", "a majority of the voters must run and reach each other"));
+        }
+        Ok(conditions)
+    }
+
+    /// Asks all endpoints, and returns one line that says why the cluster cannot respond. `None`: no problem is known.
     pub async fn why(&self) -> Option<String> {
-        explain(&self.all_statuses().await)
+        explain(&self.reports().await)
     }
 
-    /// The voters that are missing, as the first endpoint says that misses some.
+    /// Describes the voters that are offline, if an endpoint knows of any.
     pub async fn missing_voters(&self) -> Option<String> {
-        let answers = self.all_statuses().await.into_iter();
-        let mut notes = answers.filter_map(|(_, answer)| answer.ok()).flat_map(|status| status.notes);
-        notes.find(|note| note.starts_with(MISSING_VOTERS))
+        let mut conditions =
+            self.reports().await.into_iter().flat_map(|(_, report)| report.unwrap_or_default());
+        conditions.find(|condition| condition.is(BOARD_OFFLINE)).map(|condition| condition.to_string())
     }
 
-    async fn all_statuses(&self) -> Vec<(String, Result<StatusResponse, ClientError>)> {
+    async fn reports(&self) -> Vec<Report> {
         let quick = self.quick();
-        let ask = async |endpoint: &Endpoint| (endpoint.to_string(), quick.of(endpoint).status().await);
+        let ask = async |endpoint: &Endpoint| (endpoint.to_string(), quick.of(endpoint).conditions().await);
         join_all(self.options().endpoints.iter().map(ask)).await
     }
 
@@ -56,8 +74,8 @@ impl Client {
     }
 }
 
-fn explain(answers: &[(String, Result<StatusResponse, ClientError>)]) -> Option<String> {
-    let trouble = |(endpoint, answer): &(String, Result<StatusResponse, ClientError>)| {
+fn explain(answers: &[Report]) -> Option<String> {
+    let trouble = |(endpoint, answer): &Report| {
         let trouble = match answer {
             Ok(status) => reason(status)?,
             Err(ClientError::Unreachable(tried)) => {
@@ -89,28 +107,21 @@ fn explain(answers: &[(String, Result<StatusResponse, ClientError>)]) -> Option<
     }
 }
 
-/// Why this member cannot have anything decided.
-fn reason(status: &StatusResponse) -> Option<String> {
-    match status.undecided() {
-        Some(note) => Some(note.to_owned()),
-        // A member of an older build, or of etcd.
-        None if status.leader == 0 => {
-            Some("no leader: a majority of the voters must run and reach each other".to_owned())
-        }
-        None => None,
-    }
+/// Why this member cannot serve requests.
+fn reason(conditions: &[Condition]) -> Option<String> {
+    let blocking = conditions.iter().find(|condition| condition.blocks_writes());
+    blocking.or_else(|| conditions.iter().find(|condition| condition.makes_stale())).map(Condition::to_string)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn status(leader: u64, notes: &[&str]) -> Result<StatusResponse, ClientError> {
-        let notes = notes.iter().map(|note| note.to_string()).collect();
-        Ok(StatusResponse { leader, notes, ..StatusResponse::default() })
+    fn status(notes: &[&str]) -> Result<Vec<Condition>, ClientError> {
+        Ok(notes.iter().map(|note| Condition::from_note(note)).collect())
     }
 
-    fn why(answers: Vec<Result<StatusResponse, ClientError>>) -> Option<String> {
+    fn why(answers: Vec<Result<Vec<Condition>, ClientError>>) -> Option<String> {
         let names = ["a:1", "b:1", "c:1"].map(str::to_owned);
         explain(&names.into_iter().zip(answers).collect::<Vec<_>>())
     }
@@ -118,14 +129,12 @@ mod tests {
     #[test]
     fn reasons_of_endpoints() {
         let refused = || Err(ClientError::Unreachable(vec![("b:1".into(), "connection refused".into())]));
-        assert_eq!(why(vec![status(7, &["round trips of 900 ms"]), status(7, &[])]), None);
-        let lonely = || status(0, &["round trips of 900 ms", "no leader: 1 of 3 voters reachable"]);
+        assert_eq!(why(vec![status(&["round trips of 900 ms"]), status(&[])]), None);
+        let lonely = || status(&["round trips of 900 ms", "no leader: 1 of 3 voters reachable"]);
         assert_eq!(why(vec![lonely()]).as_deref(), Some("no leader: 1 of 3 voters reachable"));
-        assert_eq!(why(vec![status(7, &["waiting for 1 more"])]).as_deref(), Some("waiting for 1 more"));
-        let older = why(vec![status(0, &[])]).expect("it has no leader");
-        assert!(older.starts_with("no leader: a majority"), "{older}");
+        assert_eq!(why(vec![status(&["waiting for 1 more"])]).as_deref(), Some("waiting for 1 more"));
         assert_eq!(
-            why(vec![lonely(), refused(), status(7, &[])]).as_deref(),
+            why(vec![lonely(), refused(), status(&[])]).as_deref(),
             Some(
                 "a:1: no leader: 1 of 3 voters reachable; b:1: connection refused; c:1 knows a leader: ask it with --endpoints c:1"
             )

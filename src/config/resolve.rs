@@ -113,6 +113,10 @@ pub(super) fn settings(written: &Written, surroundings: &Surroundings) -> Result
         autopilot,
         is_default_name,
         force_new_cluster: reading.switch("force-new-cluster")?,
+        force_source: match reading.source("force-new-cluster") {
+            Source::Flag { .. } => None,
+            source => reading.switch("force-new-cluster")?.then(|| source.place("force-new-cluster")),
+        },
         peer_tls,
         cluster_token: reading.text("initial-cluster-token"),
         heartbeat_interval,

@@ -45,6 +45,8 @@ pub struct Settings {
     pub is_autopilot_from_the_first: bool,
     /// Make a cluster of this member alone from the surviving data.
     pub force_new_cluster: bool,
+    /// Where `force_new_cluster` is switched on, if that is the config file or a variable.
+    pub force_source: Option<String>,
     /// For https peer URLs.
     pub peer_tls: Option<TlsFiles>,
     pub cluster_token: String,

@@ -249,7 +249,7 @@ impl Agent {
 
     /// Waits for the next event, and returns its handler.
     async fn next(&mut self, requests: &Requests) -> Request {
-        let quorum = then(self.cluster.leader_change(self.has_quorum), |agent, now, ()| {
+        let quorum = then(self.cluster.until_current(!self.has_quorum), |agent, now, ()| {
             agent.has_quorum = !agent.has_quorum;
             agent.controller.set_quorum(now, agent.has_quorum);
         });

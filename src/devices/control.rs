@@ -135,7 +135,7 @@ impl View {
         when: When,
     ) -> Result<Done, Failure> {
         // Otherwise the client would wait for a quorum that this server has already lost.
-        if !self.cluster().has_leader() {
+        if !self.cluster().is_current() {
             return Err(Error::NoLeader.into());
         }
         let (house, _) = self.read_board(device).await?;

@@ -18,7 +18,7 @@ pub async fn retire(cluster: Cluster) {
     while let Err(error) = step(&cluster).await {
         log::debug!("cannot delete the device keys of this board yet: {error}");
         Timer::after(RETRY).await;
-        cluster.leader_change(false).await;
+        cluster.until_current(true).await;
     }
 }
 

@@ -12,8 +12,9 @@ use crate::{
     },
     logging::Reminder,
     member::{Cluster, WatchStream},
+    rpc::conditions::DEVICES_NOT_RUNNING,
     store::RevRecord,
-    types::{Backoff, Error, KeyRange, Revision},
+    types::{Backoff, Error, KeyRange, Revision, scaled},
 };
 
 /// Failures are normal during an election, or while a board copies the store. They are logged once they last this long.
@@ -24,15 +25,20 @@ pub(super) type Snapshot = (Vec<RevRecord>, WatchStream);
 /// Retries until it succeeds.
 pub(super) async fn snapshot(cluster: Cluster, mover: Mover) -> Snapshot {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-    let (mut reminder, started) = (Reminder::after(QUIET_FAILURES), std::time::Instant::now());
+    let (mut reminder, started) = (Reminder::after(scaled(QUIET_FAILURES)), std::time::Instant::now());
     loop {
-        cluster.leader_change(false).await;
+        cluster.until_current(true).await;
         let error = match read(&cluster, &mover).await {
-            Ok(snapshot) => return snapshot,
+            Ok(snapshot) => {
+                cluster.clear(DEVICES_NOT_RUNNING);
+                return snapshot;
+            }
             Err(error) => error,
         };
         if reminder.is_due(error.to_string(), started.elapsed()) {
-            log::error!("remote commands and wires do not work: cannot read their keys: {error}. Retrying");
+            let details = format!("remote commands and wires do not work: cannot read their keys: {error}");
+            let fix = "Solder keeps retrying. If the keys are too large, delete what does not belong below `devices/`";
+            cluster.warn(DEVICES_NOT_RUNNING.with(details, fix));
         }
         Timer::after(backoff.next_pause()).await;
     }

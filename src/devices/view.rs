@@ -82,31 +82,31 @@ impl View {
 
     /// The devices as this server has heard of them.
     pub async fn look(&self) -> Result<House, Error> {
-        self.read_here(self.0.cluster.has_leader()).await
+        self.read_here(self.0.cluster.is_current()).await
     }
 
     /// The devices as they are now: every change that was acknowledged before is in it, unless this server is cut off from the
     /// cluster. Then the devices of its own board still are as they are, and the others as they were.
     pub async fn read(&self) -> Result<House, Error> {
         let cluster = &self.0.cluster;
-        let is_newest = cluster.has_leader() && within(BARRIER, cluster.read_barrier()).await == Some(Ok(()));
+        let is_newest = cluster.is_current() && within(BARRIER, cluster.read_barrier()).await == Some(Ok(()));
         self.read_here(is_newest).await
     }
 
-    async fn read_here(&self, is_led: bool) -> Result<House, Error> {
+    async fn read_here(&self, is_current: bool) -> Result<House, Error> {
         let (rows, _) = self.0.cluster.read_here(KeyRange::prefix(DEVICES.as_bytes())).await?;
         let known = self.0.house.borrow().clone();
-        Ok(self.house_of(rows, known, is_led).await)
+        Ok(self.house_of(rows, known, is_current).await)
     }
 
     /// What the keys and the agent of this board say. `known`: what followers have seen, also of boards that are away since.
-    async fn house_of(&self, rows: Vec<RevRecord>, known: Option<House>, is_led: bool) -> House {
+    async fn house_of(&self, rows: Vec<RevRecord>, known: Option<House>, is_current: bool) -> House {
         let Shared { cluster, own, .. } = &*self.0;
         let new = || House::new(own.as_ref().map(|_| cluster.name()).as_deref());
         let mut house = known.map_or_else(new, House::begin_anew);
         rows.iter().for_each(|row| house.apply(row));
         drop(rows);
-        self.refresh(&mut house, self.own_reports().await, is_led);
+        self.refresh(&mut house, self.own_reports().await, is_current);
         house
     }
 
@@ -115,11 +115,11 @@ impl View {
     }
 
     /// Applies everything that does not come from keys.
-    fn refresh(&self, house: &mut House, reports: BTreeMap<String, Report>, is_led: bool) {
+    fn refresh(&self, house: &mut House, reports: BTreeMap<String, Report>, is_current: bool) {
         let members = self.0.cluster.named_members().into_iter();
         house.own_reports(reports);
         house.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
-        house.cut_off(!is_led);
+        house.cut_off(!is_current);
     }
 
     /// Tells of every change from now on. The first is that of all devices.
@@ -159,9 +159,9 @@ impl View {
         cluster.replayed().await;
         let changes = if let Some(own) = own { Some(own.changes().await) } else { None };
         let (rows, mut stream) = cluster.follow(KeyRange::prefix(DEVICES.as_bytes())).await?;
-        let mut is_led = cluster.has_leader();
+        let mut is_current = cluster.is_current();
         let known = house.borrow_mut().take();
-        let mut read = self.house_of(rows, known, is_led).await;
+        let mut read = self.house_of(rows, known, is_current).await;
         let mut members = cluster.named_members();
         read.take_changed();
         let all = everything(&read);
@@ -174,7 +174,7 @@ impl View {
                     _ => std::future::pending().await,
                 }
             };
-            let cluster_changed = or(cluster.leader_change(is_led), cluster.members_change(&members));
+            let cluster_changed = or(cluster.until_current(!is_current), cluster.members_change(&members));
             let other = async {
                 or(own_changed, or(cluster_changed, wake.raised())).await;
                 None
@@ -188,8 +188,8 @@ impl View {
                 let Some(events) = changes_in(message.what) else { return Ok(()) };
                 events.iter().for_each(|event| known.apply(&event.record));
             } else {
-                (is_led, members) = (cluster.has_leader(), cluster.named_members());
-                self.refresh(known, reports, is_led);
+                (is_current, members) = (cluster.is_current(), cluster.named_members());
+                self.refresh(known, reports, is_current);
             }
             let changed = known.take_changed();
             drop(borrowed);
@@ -230,6 +230,11 @@ impl Follower {
                 return changed;
             }
         }
+    }
+
+    /// Waits for the first read of all devices. Gives up if their keys cannot be read, so that the caller can still report why.
+    pub async fn loaded(&mut self) -> Changed {
+        within(Duration::from_secs(2), self.changed()).await.unwrap_or_default()
     }
 
     /// What has changed since the last call.

@@ -83,8 +83,8 @@ async fn serve_udp(server: &Rc<Server>, socket: Rc<Async<UdpSocket>>) {
             Timer::after(PAUSE).await;
             continue;
         };
-        // With a leader every answer is there at once.
-        if server.cluster.has_leader() {
+        // A current board probes no instances, so it responds immediately.
+        if server.cluster.is_current() {
             let answer = server.answer(&buffer[..length], false).await;
             send(&socket, &answer, from).await;
         } else if Rc::strong_count(&waiting) <= WAITING_MAX {

@@ -50,7 +50,7 @@ impl Listener {
             let address = socket.local_addr()?;
             Ok(Listener { socket: Async::new(socket)?, address, needs_tls })
         });
-        bound.map_err(|error| explain(address, &error))
+        bound.map_err(|error| system::explain_bind_error(address, "--listen-client-urls", &error))
     }
 
     /// A second handle of the same socket: each connection is accepted by one of the two.
@@ -92,20 +92,6 @@ fn limit_unsent(socket: &TcpListener) -> io::Result<()> {
         )
     };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
-}
-
-fn explain(address: SocketAddr, error: &io::Error) -> String {
-    let advice = match error.kind() {
-        io::ErrorKind::AddrInUse => {
-            "another program listens there: stop it, or choose another port with --listen-client-urls"
-        }
-        io::ErrorKind::AddrNotAvailable => "this board has no such address: see `ip address`",
-        io::ErrorKind::PermissionDenied => {
-            "ports below 1024 need rights: choose another with --listen-client-urls"
-        }
-        _ => return format!("cannot listen on {address}: {error}"),
-    };
-    format!("cannot listen on {address}: {advice}")
 }
 
 #[cfg(test)]

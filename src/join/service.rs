@@ -189,14 +189,9 @@ fn board(node: &Node) -> Option<Board> {
 /// Percent-encodes text for a form.
 fn escaped(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes().fold(String::new(), |mut out, byte| {
-        if plain(byte) {
-            out.push(char::from(byte))
-        } else {
-            out += &format!("%{byte:02X}")
-        }
-        out
-    })
+    text.bytes()
+        .map(|byte| if plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") })
+        .collect()
 }
 
 #[cfg(test)]

@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{Applied, Member, OwnLease, WatchStream};
 use crate::{
+    rpc::{Condition, conditions::Code},
     store::RevRecord,
-    types::{Command, Error, KeyRange, LeaseId, NodeId, Outcome, Revision, TxnRequest},
+    types::{Command, Error, KeyRange, LeaseId, NodeId, Outcome, Revision, TxnOp, TxnRequest},
 };
 
 /// Each method is documented on [`Member`].
@@ -62,13 +63,37 @@ impl Cluster {
         Ok(self.0.members(false).await?.into_iter().map(|member| (member.name, member.peer_urls)).collect())
     }
 
-    pub fn has_leader(&self) -> bool {
-        self.0.has_leader()
-    }
-
-    /// Waits until `has_leader` no longer returns `had`.
     pub async fn leader_change(&self, had: bool) {
         self.0.leader_change(had).await;
+    }
+
+    pub fn is_current(&self) -> bool {
+        self.0.is_current()
+    }
+
+    pub async fn until_current(&self, wanted: bool) {
+        self.0.until_current(wanted).await;
+    }
+
+    pub fn report(&self, condition: Condition) {
+        self.0.report(condition);
+    }
+
+    pub fn warn(&self, condition: Condition) {
+        self.0.warn(condition);
+    }
+
+    pub fn clear(&self, code: Code) {
+        self.0.clear(code);
+    }
+
+    pub async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
+        self.0.read_hidden(range).await
+    }
+
+    /// Applies the operations atomically. They may change keys that are hidden from clients.
+    pub async fn write_hidden(&self, operations: Vec<TxnOp>) -> Result<(), Error> {
+        self.0.change(Vec::new(), operations).await.map(drop)
     }
 
     pub async fn replayed(&self) {

@@ -91,6 +91,7 @@ pub use self::{
     startup::{
         bootstrap::{check_founding, join},
         defragment::defragment,
+        force_new_cluster::recover,
         inherited::{Inherited, Predecessor, users_of},
         open::open,
         restore::{Restoring, restore},

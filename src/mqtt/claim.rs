@@ -68,7 +68,7 @@ impl Claim {
             let claim = rows.first().and_then(|row| Claim::parse(&row.value)).filter(|_| !is_copy);
             let mut writes = vec![put(origin_key.clone(), &*origin, LeaseId::NONE)];
             match claim {
-                Some(claim) if known.as_ref() == Some(&origin) || !cluster.has_leader() => return Ok(claim),
+                Some(claim) if known.as_ref() == Some(&origin) || !cluster.is_current() => return Ok(claim),
                 Some(_) => {}
                 None => writes.push(Claim::new().put()),
             }

@@ -40,7 +40,7 @@ pub(super) enum Verdict {
 
 pub(super) fn reply(cluster: &Cluster, topics: &Topics) -> Message {
     let reply =
-        Reply { board: cluster.name(), member: cluster.id().to_string(), quorum: cluster.has_leader() };
+        Reply { board: cluster.name(), member: cluster.id().to_string(), quorum: cluster.is_current() };
     Message { topic: topics.publisher_reply(), text: serde_json::to_string(&reply).expect("texts") }
 }
 
@@ -67,11 +67,11 @@ pub(super) async fn stand_by(
         let is_member =
             || cluster.named_members().keys().any(|id| *id != cluster.id() && id.to_string() == reply.member);
         // A board that has just joined may be missing from this board's list until the barrier has passed.
-        if !is_member() && cluster.has_leader() && cluster.read_barrier().await.is_ok() && !is_member() {
+        if !is_member() && cluster.is_current() && cluster.read_barrier().await.is_ok() && !is_member() {
             return Ok(Verdict::Copy(reply.board));
         }
         // It takes two answers in a row, so that an election of the cluster's leader does not move the publisher.
-        let is_cut_off = !reply.quorum && cluster.has_leader();
+        let is_cut_off = !reply.quorum && cluster.is_current();
         if std::mem::replace(&mut was_cut_off, is_cut_off) && is_cut_off {
             return Ok(Verdict::TakeOver);
         }

@@ -32,7 +32,7 @@ use async_io::Timer;
 use smol::LocalExecutor;
 
 use self::publisher::Publisher;
-use crate::{devices::View, http::decode_path, logging::Reminder};
+use crate::{devices::View, http::decode_path, logging::Reminder, rpc::conditions::MQTT_NOT_RUNNING};
 
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -79,6 +79,7 @@ fn decode(text: &str) -> Option<String> {
 
 /// Publishes until it is dropped, and connects again when the broker was away.
 pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc<LocalExecutor<'static>>) {
+    let cluster = view.cluster().clone();
     let mut publisher = Publisher::new(view, broker.clone(), claim::hardware_id(&data_dir), executor);
     let mut trouble = Trouble::new();
     loop {
@@ -88,9 +89,13 @@ pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc
             trouble = Trouble::new();
         }
         let Err(error) = ended else { continue };
-        if trouble.reminder.is_due(error.clone(), trouble.since.elapsed()) {
-            log::warn!("devices are not published at {broker:?} now: {error}");
+        let details = format!("devices are not published at {broker:?} now: {error}");
+        let condition = MQTT_NOT_RUNNING
+            .with(details, "check that the broker is running, and this board's `mqtt` setting");
+        if trouble.reminder.is_due(error, trouble.since.elapsed()) {
+            log::warn!("{condition}");
         }
+        cluster.report(condition);
         // Two boards that take over at the same moment must not do so again.
         Timer::after(trouble.pause.mul_f64(0.75 + fastrand::f64() / 2.0)).await;
         trouble.pause = (2 * trouble.pause).min(RETRY_MAX);

@@ -20,6 +20,7 @@ use crate::{
     device::{Action, Changed, DeviceName},
     devices::{Follower, View},
     member::Cluster,
+    rpc::conditions::MQTT_NOT_RUNNING,
     signal::within,
 };
 
@@ -109,6 +110,7 @@ impl Publisher {
             next.keep(&cluster).await.map_err(|error| error.to_string())?;
             return session.close().await;
         }
+        cluster.clear(MQTT_NOT_RUNNING);
         let verdict = election::stand_by(&mut session, &cluster, &topics).await?;
         session.close().await?;
         // Another board may have changed the claim while this one stood by.
@@ -271,7 +273,7 @@ fn online(topics: &Topics) -> Message {
 
 /// Waits until this server has heard everything that the cluster knows.
 async fn majority(cluster: &Cluster) {
-    while !cluster.has_leader() || cluster.read_barrier().await.is_err() {
+    while !cluster.is_current() || cluster.read_barrier().await.is_err() {
         Timer::after(RETRY).await;
     }
 }

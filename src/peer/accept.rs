@@ -14,7 +14,7 @@ use futures_lite::future::yield_now;
 
 use super::{
     exchange::{ca_key, certificate, join::Joining, member_query},
-    link::{Greetings, PeerListener, Shared, read_greeting, session, write_greeting},
+    link::{Greetings, PeerEvent, PeerListener, Shared, read_greeting, session, write_greeting},
     protocol::{BYE_TIMEOUT, Greeting, Purpose, greeting_check, in_time},
     tls::{
         Stream,
@@ -122,9 +122,13 @@ async fn greeted(shared: &Rc<Shared>, mut stream: Stream, theirs: Greeting, addr
     if greeting_check::is_disowned(&mine, &theirs) && shared.is_word_of(theirs.from, &stream) {
         shared.disowned_by(&theirs);
     }
-    if let Some(reason) = verdict {
-        shared.totals.borrow_mut().refused += 1;
+    if greeting_check::is_split(&theirs, &mine) {
+        shared.inbox.push(PeerEvent::FormerPeer { address: address.ip(), has_leader: theirs.is_led }, 0);
+    } else if let Some(reason) = verdict {
         shared.warn(&format!("refused a peer at {address}: {}", reason.explain(&theirs, &mine)));
+    }
+    if verdict.is_some() {
+        shared.totals.borrow_mut().refused += 1;
         in_time(BYE_TIMEOUT, stream::finish(stream, &mine.encode())).await;
         return;
     }

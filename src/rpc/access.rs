@@ -67,7 +67,7 @@ message! {
         /// Wires to outputs that the access could command, whichever client has made them. They go on working, unless the request has
         /// removed them.
         wires: Vec<WireEnds> = 2,
-        /// Boards that cannot be reached, so they accept the access until they are back.
+        /// Boards that are offline or out of date. They accept the token until they catch up.
         unaware: Vec<String> = 3,
     }
 

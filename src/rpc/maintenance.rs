@@ -1,10 +1,7 @@
 //! Maintenance: status, alarms, defragmentation, hashes, snapshots.
 
-use super::{AlarmAction, AlarmType, DowngradeAction, ResponseHeader};
-use crate::types::{
-    Bytes,
-    notes::{NO_LEADER, WAITING_FOR},
-};
+use super::{AlarmAction, AlarmType, Condition, DowngradeAction, ResponseHeader, conditions::FORMING};
+use crate::types::Bytes;
 
 calls! {
     "/v3/maintenance/alarm" = Write MAINTENANCE.Alarm: AlarmRequest => AlarmResponse;
@@ -50,7 +47,7 @@ message! {
         errors: Vec<String> = 8,
         db_size_in_use: i64 = 9 "dbSizeInUse",
         is_learner: bool = 10 "isLearner",
-        /// Solder's own: what an operator should know, one sentence each.
+        /// Solder's own: the member's conditions as sentences, for older versions and existing programs.
         notes: Vec<String> = 1001,
         /// Solder's own: what the board writes to its card. Absent until the board has run for long enough to tell.
         wear: Option<Wear> = 1002,
@@ -64,15 +61,14 @@ message! {
 }
 
 impl StatusResponse {
-    /// The note that says why the cluster decides nothing.
+    /// The note that says why the cluster commits nothing. New programs should use `Client::conditions`.
     pub fn undecided(&self) -> Option<&str> {
-        let is_reason = |note: &&String| note.starts_with(NO_LEADER) || note.starts_with(WAITING_FOR);
-        self.notes.iter().find(is_reason).map(String::as_str)
+        self.notes.iter().map(String::as_str).find(|note| Condition::from_note(note).blocks_writes())
     }
 
-    /// The note that says for how many of the boards that found the cluster it waits.
+    /// The note that says how many boards a new cluster still waits for.
     pub fn founding(&self) -> Option<&str> {
-        self.notes.iter().find(|note| note.starts_with(WAITING_FOR)).map(String::as_str)
+        self.notes.iter().map(String::as_str).find(|note| Condition::from_note(note).is(FORMING))
     }
 }
 

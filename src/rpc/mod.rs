@@ -32,6 +32,7 @@ mod access;
 mod auth;
 mod bytes;
 mod cluster;
+pub mod conditions;
 mod enums;
 mod failure;
 mod health;
@@ -72,6 +73,7 @@ pub use cluster::{
     MemberRemoveResponse, MemberRenewKeyOfRequest, MemberRenewKeyRequest, MemberRenewKeyResponse, MemberRole,
     MemberUpdateRequest, MemberUpdateResponse, UnreachedMember,
 };
+pub use conditions::{Condition, ConditionsRequest, ConditionsResponse};
 pub use enums::{
     AlarmAction, AlarmType, CompareResult, CompareTarget, DowngradeAction, EventType, FilterType,
     PermissionType, ServingStatus, SortOrder, SortTarget,

@@ -17,6 +17,7 @@ use crate::{
     join::{self, Begun, Founding, JoinUrl, Newcomer, Origin, Way},
     member::{self, Claim, Reach, Start, address_outward},
     peer::{BoardTls, PeerUrl, Tls},
+    rpc::Condition,
 };
 
 /// Everything that the member needs to run.
@@ -31,7 +32,7 @@ pub(super) struct Beginning {
     /// Other boards are to join, and cannot yet.
     pub(super) founding: Option<Founding>,
     /// Why --discovery is ignored.
-    pub(super) ignored: Option<String>,
+    pub(super) ignored: Option<Condition>,
 }
 
 /// Blocks as long as waiting for other boards can help. Errors: one line that says what to do.

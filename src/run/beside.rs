@@ -5,7 +5,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{config::Settings, member};
+use crate::{
+    config::Settings,
+    member,
+    rpc::{Condition, conditions::OTHER_DATA_DIR},
+};
 
 /// The default for `--data-dir` is NAME.solder.
 const ENDING: &str = "solder";
@@ -20,7 +24,7 @@ const LISTED_MAX: usize = 1000;
 const TOLD_MAX: usize = 3;
 
 /// The warning. `None`: the store is in use, or there is no other.
-pub(super) fn look(settings: &Settings) -> Option<String> {
+pub(super) fn look(settings: &Settings) -> Option<Condition> {
     let dir = &settings.data_dir;
     let others = others(dir);
     if others.is_empty() || (member::has_data(dir) && !is_unused(dir)) {
@@ -30,11 +34,8 @@ pub(super) fn look(settings: &Settings) -> Option<String> {
         let path = path.display();
         format!("{path} has the data of member {name}: to serve it, start with --data-dir={path}")
     });
-    Some(format!(
-        "the store in {} was empty when this board started; {}",
-        dir.display(),
-        told.collect::<Vec<_>>().join("; ")
-    ))
+    let details = format!("the store in {} was empty when this board started", dir.display());
+    Some(OTHER_DATA_DIR.with(details, told.collect::<Vec<_>>().join("; ")))
 }
 
 fn is_unused(dir: &Path) -> bool {

@@ -13,6 +13,7 @@ use crate::{
     join::{JoinUrl, Origin},
     member::{Claim, Use, use_of},
     peer::BoardTls,
+    rpc::{Condition, conditions::DISCOVERY_IGNORED},
 };
 
 /// What the board does.
@@ -20,8 +21,8 @@ pub(super) enum Fate {
     Serves,
     /// The data has been removed.
     Joins,
-    /// It serves its data; the text is the warning.
-    Ignores(String),
+    /// It serves its data, and reports this warning.
+    Ignores(Condition),
 }
 
 /// `folder`: the one with this board's keys.
@@ -59,19 +60,19 @@ pub(super) fn decide(
         Some(Use::Members) => "which has, or had, other members".to_owned(),
         Some(Use::Alone(what)) => format!("of this board alone: {what}"),
     };
-    let text = format!(
-        "--discovery is ignored: {dir} has the data of another cluster, {why}. This board serves that data, and is no member of the \
-         cluster of the URL. To join that one without this data: `sudo solder join --fresh`, or where Solder does not run as a service, start \
-         it with another --data-dir. For others to join this board: `solder invite` here"
-    );
-    log::warn!("{text}");
-    Ok(Fate::Ignores(text))
+    Ok(Fate::Ignores(DISCOVERY_IGNORED.with(
+        format!("--discovery is ignored: {dir} has the data of another cluster, {why}. This board serves that data, and is no member of the cluster of the URL"),
+        "to keep this data, remove the `discovery` setting. To discard it and join: `sudo solder join --fresh`, or where Solder does not run \
+         as a service, start it with another --data-dir. For others to join this board: `solder invite` here",
+    )))
 }
 
 /// An invitation contains the hash of the CA's certificate. A discovery token is compared with the one that the board registered with.
+///
+/// A board that was recovered with a new CA still has the URL of its old cluster in its config file.
 fn is_of(url: &JoinUrl, tls: Option<&BoardTls>, token: &str) -> bool {
     match url.pin() {
-        Some(pin) => tls.and_then(BoardTls::pin).as_ref() == Some(pin),
+        Some(pin) => tls.is_some_and(|tls| [tls.pin(), tls.former_pin()].contains(&Some(pin.clone()))),
         None => !token.is_empty() && token == url.token,
     }
 }

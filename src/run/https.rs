@@ -21,6 +21,7 @@ use crate::{
     config::{ClientTls, Settings},
     http::{Certificate, HttpServer, Listener},
     member::{Member, addresses},
+    rpc::conditions::HTTPS_NOT_LISTENING,
     signal::within,
     tls::{self, Clock, Ends, Listening, Policy, Watched},
 };
@@ -161,7 +162,7 @@ fn open_new(
         let is_listened = |at: &SocketAddr| at.ip().is_unspecified() || at.ip() == *address;
         opened.contains_key(address) || settings.listen_client.iter().any(is_listened)
     };
-    let mut wrong = None;
+    member.clear(HTTPS_NOT_LISTENING);
     for address in here.iter().copied().filter(|address| !is_open(address)).collect::<Vec<_>>() {
         match Listener::bind(SocketAddr::new(address, port), true) {
             Ok(listener) => {
@@ -169,8 +170,8 @@ fn open_new(
                 opened.insert(address, listener.address());
                 server.open(listener);
             }
-            Err(error) => wrong = Some(error),
+            Err(error) => member
+                .report(HTTPS_NOT_LISTENING.with(error, "free the port. Solder retries every few seconds")),
         }
     }
-    member.note("https addresses", wrong);
 }

@@ -51,6 +51,7 @@ use crate::{
     logging, mdns,
     member::{self, Member, Reach, Start, address_towards, addresses_towards_neighbours},
     peer::{PeerListener, Peers},
+    rpc::{Condition, conditions},
     system::{is_own_address, served},
     types::Revision,
 };
@@ -105,7 +106,7 @@ fn try_serve(settings: &Settings) -> Result<(), Trouble> {
     let peers =
         Peers::start(options::peers(tls, &opened), listeners, executor.clone(), fastrand::Rng::new())?;
     let (member, engine) = opened.start(Some(peers));
-    warnings.into_iter().chain([("discovery", ignored)]).for_each(|(about, text)| member.note(about, text));
+    warnings.into_iter().chain(ignored).for_each(|condition| member.warn(condition));
     let mut engine = pin!(engine);
     if member.replaces().is_some() {
         // All that this board publishes has its name in it, so nothing is served before it has that name.
@@ -130,34 +131,41 @@ fn try_serve(settings: &Settings) -> Result<(), Trouble> {
     ended.map_err(Trouble::from)
 }
 
-/// Problems of the data directory, by subject. They are logged here, and `endpoint status` repeats them.
-fn warnings(settings: &Settings, start: &Start) -> [(&'static str, Option<String>); 2] {
+/// Problems of the data directory and the settings.
+fn warnings(settings: &Settings, start: &Start) -> Vec<Condition> {
     let begins_alone = *start == Start::Alone && !settings.discovery_alone;
-    let beside = begins_alone.then(|| beside::look(settings)).flatten();
-    let found = [("storage", storage::look(&settings.data_dir)), ("beside", beside)];
-    found.iter().filter_map(|(_, text)| text.as_ref()).for_each(|text| log::warn!("{text}"));
-    found
+    let forced = settings.force_source.as_ref().map(|source| {
+        let details =
+            format!("force-new-cluster is still set ({source}). It has acted once, and is ignored now");
+        conditions::FORCE_NEW_CLUSTER_SET
+            .with(details, "remove the setting, then run `sudo systemctl restart solder`")
+    });
+    [storage::look(&settings.data_dir), begins_alone.then(|| beside::look(settings)).flatten(), forced]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// The warning if other machines can use this board by plain HTTP.
-fn open_http(settings: &Settings) -> Option<String> {
+fn open_http(settings: &Settings) -> Option<Condition> {
     let is_open =
         |address: &&SocketAddr| !address.ip().is_loopback() && !settings.https_only.contains(address);
     let address = settings.listen_client.iter().find(is_open).filter(|_| !settings.discovery_alone)?;
-    Some(format!(
-        "every machine that reaches http://{address} can read and change everything, without a password: leave that address out of \
-         --listen-client-urls, and give each machine an access: `solder access new NAME`"
+    Some(conditions::HTTP_OPEN.with(
+        format!("every machine that reaches http://{address} can read and change everything, without a password"),
+        "leave that address out of --listen-client-urls, and give each machine an access: `solder access new NAME`",
     ))
 }
 
 /// Repeats the warning whenever authentication is disabled. With users, such an address is open to those that log in.
-async fn warn_without_users(member: Member, text: String) {
+async fn warn_without_users(member: Member, warning: Condition) {
     loop {
         let has_users = member.users().is_enabled;
-        if !has_users {
-            log::warn!("{text}");
+        if has_users {
+            member.clear(conditions::HTTP_OPEN)
+        } else {
+            member.warn(warning.clone())
         }
-        member.note("http", Some(text.clone()).filter(|_| !has_users));
         member.while_users(|users| users.is_enabled == has_users).await;
     }
 }
@@ -304,14 +312,11 @@ async fn tell_of_others(member: &Member, port: u16) {
     let is_other = |place: &&SocketAddr| place.port() != port || !is_here(place);
     let others: Vec<String> = found.iter().filter(is_other).map(ToString::to_string).collect();
     if !others.is_empty() {
-        let text = format!(
-            "this board begins alone; members of a cluster are in this network, at {}: to join them, start this board with --discovery and \
-             the URL mdns:///join/.. that `solder invite` prints there. As long as no client has written to it, it gives up its own store \
-             for that",
-            others.join(", ")
-        );
-        log::warn!("{text}");
-        member.note("neighbours", Some(text));
+        member.warn(conditions::OTHER_CLUSTER_NEARBY.with(
+            format!("this board begins alone; members of a cluster are in this network, at {}", others.join(", ")),
+            "to join them, start this board with --discovery and the URL mdns:///join/.. that `solder invite` prints there. As long as no \
+             client has written to it, it gives up its own store for that",
+        ));
     }
 }
 

@@ -28,6 +28,7 @@ pub fn member(settings: &Settings) -> member::Options {
         client_urls: settings.advertise_client_urls.clone(),
         start: start(settings),
         force_new_cluster: settings.force_new_cluster,
+        is_force_persistent: settings.force_source.is_some(),
         learners_max: settings.learners_max,
         autopilot: settings.is_autopilot_from_the_first.then(|| settings.autopilot.change()),
         strict_reconfig: settings.strict_reconfig_check,

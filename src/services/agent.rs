@@ -25,7 +25,7 @@ use super::{
     instance::Instance,
     kept::{self, Described},
     names::plain_name,
-    publisher::{Publisher, Values},
+    publisher::{Publisher, REGISTRATION, Values},
     settings::{Check, Service, Settings},
 };
 use crate::{
@@ -33,6 +33,7 @@ use crate::{
     mdns::Network,
     member::{Cluster, address_outward, networks},
     programs::Place,
+    rpc::conditions::SERVICES_MISSING,
     signal::{Job, moment},
 };
 
@@ -88,6 +89,7 @@ pub async fn run(
     names: Rc<OwnNames>,
 ) {
     cluster.replayed().await;
+    let (publisher, values) = Publisher::new(cluster.clone()).await;
     let mut agent = Agent {
         folder,
         place: Place(settings.command_socket),
@@ -97,8 +99,8 @@ pub async fn run(
         own: None,
         networks: Vec::new(),
         looked: Duration::ZERO,
-        values: Values::new(),
-        publisher: Publisher::new(cluster.clone()),
+        values,
+        publisher,
         has_leader: false,
         names,
         cluster,
@@ -129,9 +131,8 @@ impl Agent {
 
     fn add_kept(&mut self) {
         let described = kept::read(&self.folder).unwrap_or_else(|error| {
-            log::warn!(
-                "{error}: services that were added by requests are missing until they are added again"
-            );
+            let details = format!("{error}: services that were added by requests are missing");
+            self.cluster.warn(SERVICES_MISSING.with(details, "add them again with `solder service add`"));
             Described::new()
         });
         for (name, pairs) in described {
@@ -244,8 +245,12 @@ impl Agent {
     fn update(&mut self) {
         let (mut values, mut names) = (Values::new(), BTreeSet::new());
         for (name, Served { service, health, since, .. }) in &self.all {
+            let registration = format!("{REGISTRATION}{name}");
             let error = match &health.state {
-                State::Unknown => continue,
+                State::Unknown => {
+                    values.extend(self.values.remove_entry(&registration));
+                    continue;
+                }
                 State::Healthy => String::new(),
                 State::Failing(error) => error.clone(),
             };
@@ -262,6 +267,10 @@ impl Agent {
                     names.insert(name.clone());
                 }
             }
+            values.insert(
+                registration,
+                instance.place().map(|place| place.to_string()).unwrap_or_default().into_bytes(),
+            );
             values.insert(name.clone(), instance.write());
         }
         self.values = values;
@@ -353,7 +362,9 @@ impl Agent {
 
     async fn keep(&self) -> Result<(), String> {
         let (folder, described) = (self.folder.clone(), self.described.clone());
-        smol::unblock(move || kept::write(&folder, &described)).await
+        smol::unblock(move || kept::write(&folder, &described)).await?;
+        self.cluster.clear(SERVICES_MISSING);
+        Ok(())
     }
 }
 

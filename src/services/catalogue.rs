@@ -1,7 +1,6 @@
 //! This board's own copy of all instances, for questions that come often. It is made when the first one comes.
 //!
-//! While there is no leader, leases do not end, and a board may have disappeared without a trace. So this board then tries by
-//! itself which instances answer, and names no others.
+//! A board that is not current does not learn that instances have failed. So it probes them, and returns only those that respond.
 
 use std::{
     cell::{Cell, RefCell},
@@ -16,13 +15,13 @@ use async_io::{Async, Timer};
 
 use super::{
     instance::Instance,
-    names::{SERVICES, of_key},
+    names::{REGISTERED, SERVICES, key, of_key},
 };
 use crate::{
     member::{Cluster, changes_in},
     signal::{Signal, join_all, within},
     store::RevRecord,
-    types::{Error, KeyRange},
+    types::{Error, KeyRange, NodeId},
 };
 
 /// The pause after an error. Until then each question reads the store.
@@ -43,10 +42,13 @@ const TRIED: Duration = Duration::from_secs(5);
 /// By service and board.
 type Services = BTreeMap<String, BTreeMap<Rc<str>, Rc<Instance>>>;
 
+/// By service and board, as `GET /services` returns them.
+pub type Listing = BTreeMap<String, BTreeMap<String, Instance>>;
+
 pub struct Catalogue {
     cluster: Cluster,
     services: RefCell<Services>,
-    is_current: Cell<bool>,
+    is_loaded: Cell<bool>,
     wanted: Signal,
     /// Which places have answered, while there is no leader.
     tried: RefCell<BTreeMap<SocketAddr, (Instant, bool)>>,
@@ -64,7 +66,7 @@ impl Catalogue {
         Catalogue {
             cluster,
             services: RefCell::default(),
-            is_current: Cell::new(false),
+            is_loaded: Cell::new(false),
             wanted: Signal::new(),
             tried: RefCell::default(),
         }
@@ -75,7 +77,7 @@ impl Catalogue {
         self.wanted.raised().await;
         loop {
             let ended = self.follow_store().await;
-            self.is_current.set(false);
+            self.is_loaded.set(false);
             self.services.take();
             if let Err(error) = ended {
                 log::warn!("the services are not held in memory now: {error}");
@@ -87,7 +89,7 @@ impl Catalogue {
     async fn follow_store(&self) -> Result<(), Error> {
         let (rows, mut stream) = self.cluster.follow(KeyRange::prefix(SERVICES.as_bytes())).await?;
         self.services.replace(services(&rows));
-        self.is_current.set(true);
+        self.is_loaded.set(true);
         loop {
             if self.services.borrow().values().map(BTreeMap::len).sum::<usize>() > INSTANCES_MAX {
                 return Err(Error::RequestTooLarge);
@@ -100,7 +102,7 @@ impl Catalogue {
 
     /// All instances of a service, failing ones, too. Empty: there is no such service.
     pub async fn all(&self, service: &str) -> Result<Vec<Found>, Error> {
-        if !self.is_current.get() {
+        if !self.is_loaded.get() {
             self.wanted.raise();
             let range = KeyRange::prefix(format!("{SERVICES}{service}/").as_bytes());
             let (rows, _) = self.cluster.read_here(range).await?;
@@ -109,28 +111,74 @@ impl Catalogue {
         Ok(found(&self.services.borrow(), service))
     }
 
+    /// All instances whose keys begin with `prefix`, by service and board. Those of offline boards are included as unhealthy.
+    pub async fn list(&self, prefix: &[u8]) -> Result<Listing, Error> {
+        let mut listing = Listing::new();
+        for (service, instances) in services(&self.cluster.read_here(KeyRange::prefix(prefix)).await?.0) {
+            let instances = instances
+                .into_iter()
+                .map(|(board, instance)| (board.to_string(), Rc::unwrap_or_clone(instance)));
+            listing.insert(service, instances.collect());
+        }
+        if !self.cluster.is_current() {
+            let mut healthy: Vec<_> =
+                listing.values_mut().flat_map(BTreeMap::values_mut).filter(|one| one.healthy).collect();
+            self.probe(healthy.iter().map(|instance| &**instance)).await;
+            for instance in healthy.iter_mut().filter(|instance| !self.has_responded(instance)) {
+                (instance.healthy, instance.error) = (false, "it does not respond to this board".to_owned());
+            }
+        }
+        for (service, board, instance) in self.registered(prefix).await? {
+            listing.entry(service).or_default().entry(board).or_insert(instance);
+        }
+        Ok(listing)
+    }
+
+    /// The instances that members have registered, as they are shown once their keys have expired.
+    pub async fn registered(&self, prefix: &[u8]) -> Result<Vec<(String, String, Instance)>, Error> {
+        let service = prefix
+            .get(SERVICES.len()..)
+            .unwrap_or_default()
+            .split(|byte| *byte == b'/')
+            .next()
+            .unwrap_or_default();
+        let rows =
+            self.cluster.read_hidden(KeyRange::prefix(&[REGISTERED.as_bytes(), service].concat())).await?;
+        let boards = self.cluster.named_members();
+        let registered = rows.iter().filter_map(|row| {
+            let (service, id) = str::from_utf8(&row.key).ok()?.strip_prefix(REGISTERED)?.split_once('/')?;
+            let board = boards.get(&NodeId(u64::from_str_radix(id, 16).ok()?))?;
+            let error = format!("down, because {board} is offline or has stopped publishing it");
+            let instance =
+                Instance { healthy: false, error, ..Instance::parse(&row.value).unwrap_or_default() };
+            key(service, board).starts_with(prefix).then(|| (service.to_owned(), board.clone(), instance))
+        });
+        Ok(registered.collect())
+    }
+
     /// Those of the instances that are healthy, and can be reached from here.
     pub async fn usable(&self, mut all: Vec<Found>) -> Vec<Found> {
         all.retain(|found| found.instance.healthy && !found.instance.addresses.is_empty());
-        if self.cluster.has_leader() {
+        if self.cluster.is_current() {
             self.tried.borrow_mut().clear();
             return all;
         }
-        self.try_all(&all).await;
-        let tried = self.tried.borrow();
-        let answers =
-            |place: Option<SocketAddr>| place.and_then(|place| tried.get(&place)).is_some_and(|(_, is)| *is);
-        all.retain(|found| answers(found.instance.place()));
+        self.probe(all.iter().map(|found| &*found.instance)).await;
+        all.retain(|found| self.has_responded(&found.instance));
         all
     }
 
-    async fn try_all(&self, all: &[Found]) {
+    fn has_responded(&self, instance: &Instance) -> bool {
+        instance
+            .place()
+            .is_some_and(|place| self.tried.borrow().get(&place).is_some_and(|(_, responded)| *responded))
+    }
+
+    async fn probe(&self, instances: impl Iterator<Item = &Instance>) {
         let now = Instant::now();
         self.tried.borrow_mut().retain(|_, (at, _)| now.duration_since(*at) < TRIED);
         let untried = |place: &SocketAddr| !self.tried.borrow().contains_key(place);
-        let places = all
-            .iter()
-            .filter_map(|found| Some((found.instance.place().filter(untried)?, found.instance.udp)));
+        let places = instances.filter_map(|instance| Some((instance.place().filter(untried)?, instance.udp)));
         let probe = async |(place, udp)| (place, (now, answers(place, udp).await));
         let results = join_all(places.take(TRIED_MAX).map(&probe)).await;
         self.tried.borrow_mut().extend(results);

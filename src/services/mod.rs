@@ -28,7 +28,7 @@ mod settings;
 pub use self::{
     agent::run,
     announce::{OwnNames, announce},
-    catalogue::{Catalogue, Found},
+    catalogue::{Catalogue, Found, Listing},
     handle::{Denied, Handle, Requests, Wish},
     instance::Instance,
     kept::FILE as KEPT_FILE,

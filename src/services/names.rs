@@ -5,6 +5,10 @@ use crate::{input, types::Bytes};
 /// All instances of services are below this.
 pub const SERVICES: &str = "services/";
 
+/// `/_solder/services/web/MEMBER-ID` holds the address of an instance. Unlike the instance's key, it has no lease, so the services of
+/// an offline board can be shown as down. Clients do not see it.
+pub(super) const REGISTERED: &str = "/_solder/services/";
+
 /// `solder/trouble/HOST/TASK` says why a long-running command such as `solder render` does not get its work done.
 pub const TROUBLES: &str = "solder/trouble/";
 

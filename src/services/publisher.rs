@@ -7,11 +7,12 @@ use std::{
 
 use futures_lite::future::or;
 
-use super::names::key;
+use super::names::{REGISTERED, key};
 use crate::{
     member::{Cluster, LeaseNews, OwnLease},
+    rpc::conditions::SERVICES_NOT_RUNNING,
     signal::{Job, finished},
-    types::{DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, TxnRequest, scaled},
+    types::{DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled},
 };
 
 /// Services of a board that has gone disappear after this time. A Wi-Fi that stumbles is back earlier.
@@ -22,8 +23,14 @@ const RETRY: Duration = Duration::from_secs(1);
 /// So many renewals of the lease, a minute, lie between two looks at the keys.
 const LOOK_EVERY: u32 = 12;
 
+/// Fewer failures in a row are normal during an election.
+const FAILURES_QUIET: u32 = 5;
+
 /// A transaction is limited.
 const CHANGES_MAX: usize = 100;
+
+/// In `Values`, this precedes the name of a service for its key below `REGISTERED`. No name can contain it.
+pub(super) const REGISTRATION: char = '~';
 
 /// The value of each service's key.
 pub(super) type Values = BTreeMap<String, Vec<u8>>;
@@ -41,6 +48,8 @@ pub(super) struct Publisher {
     renewals: u32,
     /// The keys are to be looked at.
     is_look_due: bool,
+    /// Consecutive attempts to publish that have failed.
+    failures: u32,
 }
 
 struct Written {
@@ -50,16 +59,26 @@ struct Written {
 }
 
 impl Publisher {
-    pub(super) fn new(cluster: Cluster) -> Publisher {
-        Publisher {
+    /// Returns the publisher, and the registrations that an earlier process has left.
+    pub(super) async fn new(cluster: Cluster) -> (Publisher, Values) {
+        let rows = cluster.read_hidden(KeyRange::prefix(REGISTERED.as_bytes())).await.unwrap_or_default();
+        let suffix = format!("/{}", cluster.id());
+        let own = rows.iter().filter_map(|row| {
+            let service = str::from_utf8(&row.key).ok()?.strip_prefix(REGISTERED)?.strip_suffix(&suffix)?;
+            Some((format!("{REGISTRATION}{service}"), row.value.to_vec()))
+        });
+        let registered: Values = own.collect();
+        let publisher = Publisher {
             lease: cluster.own_lease(scaled(LEASE)),
             cluster,
-            published: Values::new(),
+            published: registered.clone(),
             retry: Instant::now(),
             writing: None,
             renewals: 0,
             is_look_due: false,
-        }
+            failures: 0,
+        };
+        (publisher, registered)
     }
 
     /// There is nothing to publish, now or later.
@@ -81,12 +100,11 @@ impl Publisher {
         if changes.is_empty() {
             return;
         }
-        let (cluster, board) = (self.cluster.clone(), self.cluster.name());
+        let cluster = self.cluster.clone();
         self.writing = Some(Box::pin(async move {
-            let success =
-                changes.iter().map(|(service, value)| operation(service, &board, value.as_deref(), lease));
-            let txn = TxnRequest { compare: Vec::new(), success: success.collect(), failure: Vec::new() };
-            let result = cluster.txn(txn).await.map(drop);
+            let operations =
+                changes.iter().map(|(service, value)| operation(&cluster, service, value.as_deref(), lease));
+            let result = cluster.write_hidden(operations.collect()).await;
             Written { lease, changes, result }
         }));
     }
@@ -130,15 +148,20 @@ impl Publisher {
         let leased = async { Done::Leased(self.lease.news().await) };
         let written = async { Done::Written(finished(&mut self.writing).await) };
         match or(leased, written).await {
-            Done::Leased(LeaseNews::New) => self.published.clear(),
+            Done::Leased(LeaseNews::New) => self.published.retain(|name, _| name.starts_with(REGISTRATION)),
             Done::Leased(LeaseNews::Renewed) => {
                 self.renewals += 1;
                 self.is_look_due |= self.renewals.is_multiple_of(LOOK_EVERY);
+            }
+            Done::Leased(LeaseNews::Failed) if self.lease.id().is_none() => {
+                self.fail("the cluster grants no lease")
             }
             Done::Leased(LeaseNews::Failed) => {}
             // Keys of an earlier lease are gone.
             Done::Written(Written { lease, result: Ok(()), .. }) if self.lease.id() != Some(lease) => {}
             Done::Written(Written { changes, result: Ok(()), .. }) => {
+                self.failures = 0;
+                self.cluster.clear(SERVICES_NOT_RUNNING);
                 for (service, value) in changes {
                     match value {
                         Some(value) => drop(self.published.insert(service, value)),
@@ -147,17 +170,30 @@ impl Publisher {
                 }
             }
             Done::Written(Written { result: Err(error), .. }) => {
-                log::debug!("services are published later: {error}");
+                self.fail(&error.to_string());
                 self.lease.failed(&error);
                 self.retry = Instant::now() + RETRY;
             }
         }
     }
 
+    fn fail(&mut self, error: &str) {
+        self.failures = self.failures.saturating_add(1);
+        if self.failures > FAILURES_QUIET {
+            let details = format!("this board cannot publish its services: {error}");
+            self.cluster.report(
+                SERVICES_NOT_RUNNING
+                    .with(details, "make the cluster accept writes again. Solder keeps retrying"),
+            );
+        }
+    }
+
     /// A client may have deleted or changed keys by mistake. They are written again.
     async fn look_for_deleted(&mut self) {
         let board = self.cluster.name();
-        for service in self.published.keys().cloned().collect::<Vec<_>>() {
+        for service in
+            self.published.keys().filter(|name| !name.starts_with(REGISTRATION)).cloned().collect::<Vec<_>>()
+        {
             let Ok((rows, _)) = self.cluster.read_here(KeyRange::single(key(&service, &board))).await else {
                 return;
             };
@@ -171,8 +207,13 @@ impl Publisher {
     }
 }
 
-fn operation(service: &str, board: &str, value: Option<&[u8]>, lease: LeaseId) -> TxnOp {
-    let key = key(service, board);
+fn operation(cluster: &Cluster, name: &str, value: Option<&[u8]>, lease: LeaseId) -> TxnOp {
+    let (key, lease) = match name.strip_prefix(REGISTRATION) {
+        Some(service) => {
+            (format!("{REGISTERED}{service}/{}", cluster.id()).into_bytes().into(), LeaseId::NONE)
+        }
+        None => (key(name, &cluster.name()), lease),
+    };
     match value {
         Some(value) => TxnOp::Put(PutRequest { key, value: value.into(), lease, ..PutRequest::default() }),
         None => TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false }),

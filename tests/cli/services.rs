@@ -59,7 +59,7 @@ fn the_status_tells_what_has_failed() {
     board.run(&["service", "add", "web", "--port", &closed.port().to_string()]);
     let overview =
         wait_for_output(&board, &["status"], |status, output| status == 1 && output.contains("refused"));
-    assert!(overview.contains("\n1 service: 1 failed\n  web on "), "{overview}");
+    assert!(overview.contains("\n1 service: 1 down\n\nerror [service-down] web on "), "{overview}");
     let (status, json, _) = board.run(&["status", "-w", "json"]);
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!((status, json["services"][0]["instance"]["healthy"].as_bool()), (1, Some(false)));

@@ -1,10 +1,18 @@
 //! Users, roles and passwords, with a running server.
 
 use super::board::Board;
-use crate::support::http::{Connection, Request};
+use crate::support::{
+    http::{Connection, Request},
+    server::Server,
+};
+
+/// Cheap hashes keep commands within their timeout on a busy machine.
+fn empty() -> Board {
+    Board(Server::with(&["--bcrypt-cost=4"]))
+}
 
 fn ready() -> Board {
-    let board = Board::new();
+    let board = empty();
     for command in [
         "user add root:r",
         "user grant-role root root",
@@ -167,7 +175,7 @@ fn a_permission_for_a_pattern_or_a_directory_is_doubted() {
 
 #[test]
 fn refusals_say_what_helps() {
-    let board = Board::new();
+    let board = empty();
     let refused = |command: &str| board.refused(&command.split(' ').collect::<Vec<_>>());
     assert!(refused("auth enable").contains("root user does not exist: add it with `solder user add root`"));
     board.ok(&["user", "add", "root:r"]);
@@ -202,7 +210,7 @@ fn refusals_say_what_helps() {
 
 #[test]
 fn a_user_whose_name_has_a_colon() {
-    let board = Board::new();
+    let board = empty();
     let (status, output, errors) = board.run(&["user", "add", "alice:a", "--new-user-password", "a"]);
     assert_eq!((status, output.as_str()), (0, "User alice:a created\n"), "{errors}");
     assert!(errors.starts_with("Warning: the user is called \"alice:a\", but --user"), "{errors}");

@@ -63,7 +63,7 @@ fn a_laptop_uses_three_boards() {
         until_watched(&site, &[1, 2]);
         let revoked = site.command(1, &["access", "revoke", "laptop"]);
         assert_eq!(revoked.status, 0, "{revoked:?}");
-        assert!(revoked.errors.contains(&format!("until it is back: {}", name(0))), "{revoked:?}");
+        assert!(revoked.errors.contains(&format!("until they catch up: {}", name(0))), "{revoked:?}");
         let at = Instant::now();
         let (watched, ended) = watching.join().expect("no panic");
         (watched, ended.duration_since(at))

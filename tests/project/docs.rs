@@ -302,17 +302,29 @@ fn flags_that_the_pages_name_exist() {
     }
 }
 
-/// The first column of docs/messages.md quotes messages, with `..` for what varies.
+/// The first column of the tables of error messages quotes messages, with `..` for what varies.
 #[test]
 fn messages_that_are_explained_exist() {
     let sources: String = files(&root().join("src"), ".rs").iter().map(|path| read(path)).collect();
     let text = joined(&sources);
-    for line in read(&root().join("docs/messages.md")).lines().filter(|line| line.starts_with("| `")) {
+    let guide = read(&root().join("docs/troubleshooting.md"));
+    let (_, tables) = guide.split_once("## Error messages").expect("the section");
+    for line in tables.lines().filter(|line| line.starts_with("| `")) {
         let message = line.split('`').nth(1).expect("a span");
         for part in message.split("..").map(str::trim).filter(|part| !part.is_empty()) {
             assert!(text.contains(part), "no message says {part:?}");
         }
     }
+}
+
+#[test]
+fn each_condition_code_has_an_entry() {
+    let guide = read(&root().join("docs/troubleshooting.md"));
+    let entries: Vec<&str> =
+        guide.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`')).collect();
+    let codes: BTreeSet<&str> = solder::rpc::conditions::ALL.iter().map(|(code, _)| *code).collect();
+    assert_eq!(entries.iter().copied().collect::<BTreeSet<_>>(), codes);
+    assert_eq!(entries.len(), codes.len());
 }
 
 /// Source text with its strings as they are printed: without the breaks behind a backslash.

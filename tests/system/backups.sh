@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests backup, restore, member removal and rejoining on two Debian machines.
-# The commands are those in docs/operating.md and docs/joining.md.
+# The commands are those in docs/backups.md and docs/joining.md.
 #
 # Usage: tests/system/backups.sh PACKAGE.deb
 #
@@ -11,47 +11,10 @@ source "$(dirname "$0")/../tools/common.sh"
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
-host=tests/tools/debian-host
+# shellcheck source=tests/system/machines.sh
+source tests/system/machines.sh
 boards=(backup-kitchen backup-hall)
 kitchen=${boards[0]} hall=${boards[1]}
-
-say() { printf '%4ds  %s\n' "$SECONDS" "$*"; }
-fail() {
-    say "FAILED: $*"
-    for board in "${boards[@]}"; do
-        echo "== $board"
-        "$host" exec "$board" -- journalctl -u solder --no-pager -n 30 || true
-    done
-    exit 1
-}
-
-on() {
-    local machine=$1
-    shift
-    "$host" exec "$machine" -- "$@"
-}
-
-# What a command prints must contain a text.
-expect() {
-    local text=$1 told
-    shift
-    told=$(on "$@" 2>&1) || fail "$*: $told"
-    [[ $told == *"$text"* ]] || fail "$*: no \"$text\" in: $told"
-    say "${*:2}"
-}
-
-# Repeats a command until it prints a text.
-soon() {
-    local text=$1 begun=$SECONDS
-    shift
-    until [[ $(on "$@" 2>&1) == *"$text"* ]]; do
-        [ "$((SECONDS - begun))" -lt 90 ] || fail "$*: no \"$text\" within 90 s"
-        sleep 0.3
-    done
-    say "${*:2}: after $((SECONDS - begun)) s"
-}
-
-install() { on "$1" apt-get install -qy /root/solder.deb >/dev/null 2>&1 || fail "the package is not installed on $1"; }
 
 # The URL for the other board: it goes from one terminal to the other.
 invite() { on "$kitchen" solder invite 2>/dev/null | tail -n 1; }

@@ -496,5 +496,5 @@ fn a_program_that_failed_is_red_although_its_state_is_known() {
     browser.until("/1 task failed.*On hall: the check fails/s.test(document.body.innerText)");
     let status =
         Command::new(binary()).args(["status", "--endpoints", &server.address().to_string()]).output();
-    assert!(String::from_utf8_lossy(&status.expect("it runs").stdout).contains("hall/blinds  no motor"));
+    assert!(String::from_utf8_lossy(&status.expect("it runs").stdout).contains("hall/blinds: no motor"));
 }

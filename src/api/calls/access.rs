@@ -1,6 +1,9 @@
 //! Accesses for other machines.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use async_io::Timer;
 
@@ -112,7 +115,7 @@ async fn wires_below(api: &Api, prefix: &[u8]) -> Result<Vec<(DeviceName, Device
     Ok(wires.collect())
 }
 
-/// The names of boards that learn of a change only when they are back. Empty also if that cannot be told.
+/// The names of boards that are offline or not current, and so miss a change. Empty also if that cannot be told.
 async fn unreached(api: &Api) -> Vec<String> {
     let begun = Instant::now();
     let mut roles = api.member.roles().await.unwrap_or_default();
@@ -121,7 +124,11 @@ async fn unreached(api: &Api) -> Vec<String> {
         Timer::after(PAUSE).await;
         roles = api.member.roles().await.unwrap_or_default();
     }
-    let lost = api.member.unreached(&roles);
+    let mut lost: BTreeSet<NodeId> = api.member.unreached(&roles).into_iter().collect();
+    let stale = api.member.cluster_conditions().await.into_iter().filter(rpc::Condition::makes_stale);
+    let stale = stale.filter_map(|one| u64::from_str_radix(&one.member, 16).ok()).map(NodeId);
+    // This board has just applied the change.
+    lost.extend(stale.filter(|id| *id != api.member.id()));
     let names = api.member.named_members();
     let name = |id: NodeId| names.get(&id).filter(|name| !name.is_empty()).cloned();
     lost.into_iter().map(|id| name(id).unwrap_or_else(|| format!("member {id}"))).collect()

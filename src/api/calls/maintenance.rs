@@ -14,7 +14,10 @@ use crate::{
     auth::Need,
     http::Closed,
     member::{Content, Status},
-    rpc::{self, DowngradeAction},
+    rpc::{
+        self, DowngradeAction,
+        conditions::{ALARM_CORRUPT, ALARM_NOSPACE},
+    },
     store::HashAt,
     types::{AlarmAction, AlarmKind, AlarmRequest, Error, KeyRange, NodeId, Revision},
 };
@@ -25,7 +28,10 @@ impl Serve for rpc::StatusRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::StatusResponse, Fault> {
-        let status = api.member.status().await?;
+        let (status, conditions) = (api.member.status().await?, api.member.conditions());
+        // A single member prints what etcd prints, which has the alarms in `errors`.
+        let is_alarm = |one: &rpc::Condition| one.is(ALARM_NOSPACE) || one.is(ALARM_CORRUPT);
+        let notes = conditions.iter().filter(|one| !(is_alarm(one) && api.member.is_alone()));
         Ok(rpc::StatusResponse {
             header: Some(api.header()),
             version: SERVER_VERSION.to_owned(),
@@ -37,9 +43,19 @@ impl Serve for rpc::StatusRequest {
             errors: errors(&status),
             db_size_in_use: status.db_in_use_bytes as i64,
             is_learner: status.is_learner,
-            notes: status.notes,
+            notes: notes.map(ToString::to_string).collect(),
             wear: api.wear.wear().and_then(|wear| wear.told()),
         })
+    }
+}
+
+impl Serve for rpc::ConditionsRequest {
+    fn needs(&self) -> Needs {
+        rpc::StatusRequest {}.needs()
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ConditionsResponse, Fault> {
+        Ok(rpc::ConditionsResponse { header: Some(api.header()), conditions: api.member.conditions() })
     }
 }
 

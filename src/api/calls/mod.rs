@@ -183,6 +183,7 @@ static CALLS: &[Row] = &[
     unary::<rpc::AccessOwnRequest>(),
     unary::<rpc::AlarmRequest>(),
     unary::<rpc::StatusRequest>().on_learners(),
+    unary::<rpc::ConditionsRequest>().on_learners(),
     unary::<rpc::DefragmentRequest>(),
     unary::<rpc::HashRequest>(),
     unary::<rpc::HashKVRequest>(),

@@ -200,9 +200,9 @@ impl Request<'_> {
         }
     }
 
-    /// Refused if the client prefers another member to one without a leader, and this is one.
+    /// Rejects a client that requires a leader unless this member is current, so that the client tries another member.
     fn check_leader(&self) -> Result<(), Refusal> {
-        if self.ending.wants_leader && !self.api.member.has_leader() {
+        if self.ending.wants_leader && !self.api.member.is_current() {
             Err(self.api.explain(Error::NoLeader.into()))
         } else {
             Ok(())

@@ -133,9 +133,10 @@ async fn checks(
 async fn passes(api: &Api, check: Check) -> Result<(), Refusal> {
     let corrupt = |status: &Status| status.alarms.iter().any(|&(_, kind)| kind == AlarmKind::Corrupt);
     if check == Check::LinearizableRead
-        && let Some(why) = api.member.old_storage()
+        && !api.member.is_current()
+        && let Some(why) = api.member.why_stale()
     {
-        return Err(Refusal::unknown(why));
+        return Err(Refusal::unknown(why.to_string()));
     }
     match check {
         Check::SerializableRead => Ok(read(api, true).await?),

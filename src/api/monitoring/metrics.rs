@@ -1,6 +1,6 @@
 //! /metrics in Prometheus' text form, with etcd's names where the meaning is the same, so that etcd's dashboards work.
 
-use std::{fmt::Write, time::Duration};
+use std::{collections::BTreeSet, fmt::Write, time::Duration};
 
 use crate::{
     api::{
@@ -22,6 +22,7 @@ pub(in crate::api) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Re
     page.member(&api.member.figures());
     page.peers(api.member.id(), &api.member.peer_figures());
     page.positions(api);
+    page.conditions(api);
     page.promotions(&api.counters);
     page.cluster(api.member.cluster_level());
     if let Ok(status) = api.member.status().await {
@@ -183,6 +184,17 @@ impl Page {
                 gauges "solder_member_behind_entries" = behind, "On the leader: committed entries that a member lacks.";
                 gauges "solder_member_position_age_seconds" = ages, "On the leader: how long ago that was so.";
             }
+        }
+    }
+
+    fn conditions(&mut self, api: &Api) {
+        let labels = api.member.conditions().into_iter().map(|one| {
+            let subject = one.subject.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            (format!("code=\"{}\",severity=\"{}\",subject=\"{subject}\"", one.code, one.severity), 1)
+        });
+        metrics! { self,
+            gauge "solder_current" = u8::from(api.member.is_current()), "Whether this member receives and applies the cluster's changes.";
+            gauges "solder_condition" = labels.collect::<BTreeSet<_>>(), "1 for each condition that this member reports.";
         }
     }
 

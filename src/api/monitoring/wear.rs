@@ -28,6 +28,7 @@ use async_io::Timer;
 use crate::{
     api::{Api, monitoring::words},
     rpc,
+    rpc::conditions::CARD_WEAR,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -129,11 +130,9 @@ impl Meter {
         self.warns.set(days < if self.warns.get() { LATE_DAYS } else { EARLY_DAYS });
         self.warns.get().then(|| {
             format!(
-                "the card wears out early: a new one lasts {} at what this board writes, {}. Write values only when they change, and \
-                 several changes in one transaction, or put the data on a disk that endures more (--data-dir). If the card endures \
-                 more than --card-endurance says, correct that",
+                "the card wears out early: a new one lasts {} at what this board writes, {}",
                 lifetime(days),
-                wear.written(),
+                wear.written()
             )
         })
     }
@@ -209,16 +208,22 @@ fn lifetime(days: u64) -> String {
     }
 }
 
+const WEAR_FIX: &str = "write values only when they change, and several changes in one transaction, or put the data on a disk that endures \
+                        more (--data-dir). If the card endures more than --card-endurance says, correct that";
+
 /// Keeps the warning of this board's status up to date.
 pub async fn watch_wear(api: Rc<Api>) {
     loop {
         let (warned, text) = (api.wear.warns.get(), api.wear.warning());
-        match &text {
-            Some(text) if !warned => log::warn!("{text}"),
-            None if warned => log::info!("the card no longer wears out early: this board writes less now"),
-            _ => {}
+        match text.map(|text| CARD_WEAR.with(text, WEAR_FIX)) {
+            Some(condition) if warned => api.member.report(condition),
+            Some(condition) => api.member.warn(condition),
+            None if warned => {
+                log::info!("the card no longer wears out early: this board writes less now");
+                api.member.clear(CARD_WEAR);
+            }
+            None => {}
         }
-        api.member.note("wear", text);
         Timer::after(HOUR).await;
     }
 }

@@ -4,25 +4,31 @@
 
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     rc::{Rc, Weak},
     time::{Duration, Instant},
 };
 
+use futures_lite::future::zip;
 use serde_json::{Value, json};
 
-use super::{Api, others::Unknown};
+use super::{Api, others::Unknown, summary::reported};
 use crate::{
     api::monitoring::{Wear, words},
     autopilot::Contact,
     logging,
     member::{MemberInfo, MemberRole, Status},
+    rpc::{Condition, conditions},
     signal::within,
-    types::{Error, KeyRange, NodeId, notes},
+    types::{Error, KeyRange, NodeId},
 };
 
 /// The leader may just be lost: then the page shows what this board itself sees.
 const ROLES_WITHIN: Duration = Duration::from_secs(1);
+
+/// Someone who looks at the status has time to think. Error messages mention recovery only after ten minutes.
+const LAST_RESORT: &str = "start the other boards, or repair the network. As a last resort, if they are lost for good, run `sudo solder \
+                           recover` on this board";
 
 /// `solder demo` cuts off the board whose name is the value.
 const DEMO: &str = "demo/cut-off";
@@ -33,6 +39,8 @@ pub(in crate::api) struct Seen {
     /// By their ids.
     pub(in crate::api) boards: BTreeMap<String, String>,
     pub(in crate::api) cluster: String,
+    /// The names of the boards that are offline.
+    pub(in crate::api) offline: Vec<String>,
 }
 
 /// Pages that are open at the same time share one look. It is forgotten with the last of them.
@@ -52,8 +60,8 @@ impl Look {
 /// What this board tells of itself.
 pub(super) async fn own(api: &Api) -> Result<Value, Error> {
     let status = api.member.status().await?;
-    let (cluster, notes): (Vec<&String>, Vec<&String>) =
-        status.notes.iter().partition(|note| is_of_cluster(note));
+    let (cluster, own): (Vec<_>, Vec<_>) =
+        api.member.conditions().into_iter().partition(|one| one.member.is_empty());
     let wear = api.wear.wear();
     Ok(json!({
         "id": api.member.id().to_string(),
@@ -61,14 +69,15 @@ pub(super) async fn own(api: &Api) -> Result<Value, Error> {
         "disk": disk(api, &status),
         "written": wear.as_ref().map(Wear::written),
         "card": wear.as_ref().and_then(Wear::card),
-        "notes": notes,
-        "cluster": cluster,
+        "conditions": own,
+        "notes": notes(&own),
+        "cluster": notes(&cluster),
     }))
 }
 
-/// Says every board the same?
-fn is_of_cluster(note: &str) -> bool {
-    [notes::NO_LEADER, notes::WAITING_FOR, notes::MISSING_VOTERS].iter().any(|begin| note.starts_with(begin))
+/// For older versions of `solder status`, which know no conditions.
+fn notes(conditions: &[Condition]) -> Vec<String> {
+    conditions.iter().map(Condition::to_string).collect()
 }
 
 fn disk(api: &Api, status: &Status) -> String {
@@ -94,7 +103,16 @@ pub(in crate::api) async fn all(api: &Api) -> Result<Rc<Seen>, Error> {
 async fn look(api: &Api) -> Result<Seen, Error> {
     let me = own(api).await?;
     let leader = api.member.status().await?.leader;
-    let roles = roles(api).await;
+    let (roles, mut all) = zip(roles(api), api.member.cluster_conditions()).await;
+    // Several members may report the same condition. Each offline board gets a condition of its own below.
+    let mut seen = BTreeSet::new();
+    all.retain(|one| {
+        !one.is(conditions::BOARD_OFFLINE) && seen.insert((one.code.clone(), one.member.clone()))
+    });
+    all.iter_mut()
+        .filter(|one| one.is(conditions::NO_QUORUM))
+        .for_each(|one| LAST_RESORT.clone_into(&mut one.fix));
+    let mut offline = Vec::new();
     let (unreached, awaited) = (api.member.unreached(&roles), api.member.awaited(&roles));
     let boards = api.member.members(false).await?.into_iter().map(|info| {
         let role = roles.iter().find(|role| role.id == info.id);
@@ -104,18 +122,20 @@ async fn look(api: &Api) -> Result<Seen, Error> {
             () => Contact::There,
         };
         let known = if info.id == api.member.id() { Ok(me.clone()) } else { api.overview.others.of(info.id) };
-        (info.id.to_string(), board(api, &info, role, leader, contact, known).to_string())
+        offline.extend((contact == Contact::Lost).then(|| info.name.clone()));
+        (info.id.to_string(), board(api, &info, role, leader, contact, known, &all).to_string())
     });
     let boards = boards.collect();
     let demo = api.member.read_here(KeyRange::single(DEMO.as_bytes())).await?.0;
     let cut_off = demo.first().map(|row| String::from_utf8_lossy(&row.value).into_owned());
     let cluster = json!({
+        "conditions": all.iter().filter(|one| one.member.is_empty()).collect::<Vec<_>>(),
         "notes": me["cluster"],
         "hasLeader": leader.is_some(),
         "asked": api.member.name(),
         "demo": cut_off,
     });
-    Ok(Seen { boards, cluster: cluster.to_string() })
+    Ok(Seen { boards, cluster: cluster.to_string(), offline })
 }
 
 /// Without an answer in time there are none.
@@ -130,6 +150,7 @@ fn board(
     leader: Option<NodeId>,
     contact: Contact,
     known: Result<Value, Unknown>,
+    all: &[Condition],
 ) -> Value {
     let kind = match () {
         () if leader == Some(info.id) => "leader",
@@ -137,53 +158,61 @@ fn board(
         () => "voter",
     };
     let name = if info.name.is_empty() { format!("member {}", info.id) } else { info.name.clone() };
-    // One that is not reached has its reason in its role.
+    let mut own: Vec<Condition> =
+        all.iter().filter(|one| one.member == info.id.to_string()).cloned().collect();
+    let unreached = if contact == Contact::Lost { api.member.how_unreached(info.id) } else { None };
     let (known, unknown) = match known {
-        _ if contact == Contact::Lost => (Value::Null, None),
+        _ if contact == Contact::Lost => {
+            own.push(offline(&name, unreached.as_deref(), leader.is_some()));
+            (Value::Null, None)
+        }
         Ok(known) => (known, None),
-        Err(unknown) if unknown.is_trouble => (json!({ "notes": [unknown.why] }), None),
+        Err(unknown) if unknown.is_trouble => {
+            own.push(
+                conditions::BOARD_UNRESPONSIVE
+                    .with(unknown.why, "check whether its process is stopped or its disk is stuck"),
+            );
+            (Value::Null, None)
+        }
         Err(unknown) => (Value::Null, Some(unknown.why)),
     };
-    let unreached = if contact == Contact::Lost { api.member.how_unreached(info.id) } else { None };
+    // The peer connections bring no conditions from older versions, and none without a leader.
+    if known["conditions"].is_null() || leader.is_none() && info.id != api.member.id() {
+        own.extend(reported(&known));
+    }
+    let own: Vec<Condition> = own.into_iter().map(|one| one.about_board(info.id, name.clone())).collect();
+    let state = match contact {
+        Contact::Lost => "away",
+        Contact::Awaited => "awaited",
+        Contact::There if own.iter().any(Condition::needs_attention) => "warning",
+        Contact::There => "good",
+    };
     json!({
         "id": info.id.to_string(),
         "name": name,
         "role": kind,
         "why": role.map(|role| role.why.clone()),
         "since": role.filter(|role| role.since_s > 0).map(|role| logging::utc(role.since_s)),
-        "state": state(contact, &known["notes"]),
+        "state": state,
+        "isStale": own.iter().any(Condition::makes_stale),
+        "conditions": own,
         "unreached": unreached,
         "isHere": info.id == api.member.id(),
         "version": known["version"],
         "disk": known["disk"],
         "written": known["written"],
         "card": known["card"],
-        "notes": known["notes"],
+        "notes": notes(if contact == Contact::Lost { &[] } else { &own }),
         "unknown": unknown,
     })
 }
 
-/// A note that a new board gets its data is shown, and is no trouble.
-fn state(contact: Contact, notes: &Value) -> &'static str {
-    let is_trouble = |note: &Value| !note.as_str().is_some_and(|note| note.starts_with(notes::SENDING));
-    match contact {
-        Contact::Lost => "away",
-        Contact::Awaited => "awaited",
-        Contact::There if notes.as_array().is_some_and(|notes| notes.iter().any(is_trouble)) => "warning",
-        Contact::There => "good",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_new_board_is_no_trouble() {
-        let sending = format!("{}hall: revision 1 of 145 (0 %)", notes::SENDING);
-        assert_eq!(state(Contact::There, &Value::Null), "good");
-        assert_eq!(state(Contact::There, &json!([sending])), "good");
-        assert_eq!(state(Contact::There, &json!([sending, "the disk is full"])), "warning");
-        assert_eq!(state(Contact::Lost, &json!([sending])), "away");
-    }
+fn offline(name: &str, how: Option<&str>, has_leader: bool) -> Condition {
+    let details = how.map_or("it is offline".to_owned(), |how| format!("it is offline ({how})"));
+    let remove = if has_leader {
+        format!(". If it is lost for good, run `solder member remove {name}`")
+    } else {
+        String::new()
+    };
+    conditions::BOARD_OFFLINE.with(details, format!("check its power and network{remove}"))
 }

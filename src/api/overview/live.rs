@@ -10,14 +10,18 @@ use crate::{
 /// `instance` is null for one that is gone.
 pub(in crate::api) fn service(record: &Record<'_>) -> Option<Value> {
     let (service, board) = of_key(record.key)?;
-    let instance = Instance::parse(record.value).filter(|_| !record.tombstone).map(|found| {
+    Some(instance(service, board, Instance::parse(record.value).filter(|_| !record.tombstone)))
+}
+
+pub(in crate::api) fn instance(service: &str, board: &str, instance: Option<Instance>) -> Value {
+    let instance = instance.map(|found| {
         let place = found.place().map(|place| match place.port() {
             0 => place.ip().to_string(),
             _ => place.to_string(),
         });
         json!({ "place": place, "tags": found.tags, "healthy": found.healthy, "error": found.error, "since": found.since, "isWeb": found.web })
     });
-    Some(json!({ "service": service, "board": board, "instance": instance }))
+    json!({ "service": service, "board": board, "instance": instance })
 }
 
 /// A device as `State` has it; null: it is gone.

@@ -6,6 +6,7 @@
 //!   /page/past         what a device has measured, and its last changes
 //!     boards, others     all boards; the others are asked
 //!     live               devices and services
+//!     summary            the headline, and one list of all conditions
 //! ```
 
 pub(super) mod boards;
@@ -13,12 +14,16 @@ pub(super) mod live;
 mod others;
 #[cfg(feature = "gpio")]
 mod past;
+mod summary;
 
 use std::{rc::Rc, time::Duration};
 
 use serde_json::{Value, json};
 
 use self::others::Others;
+#[cfg(feature = "page")]
+pub(super) use self::others::ask_all;
+pub use self::summary::summarize;
 use super::{
     Api,
     forms::{Code, Fault, Refusal, status, text},
@@ -73,16 +78,6 @@ pub(super) async fn read(
     }
 }
 
-/// Asks all other boards as this board. Each has its name, the address at which it has answered, and its answer.
-#[cfg(feature = "page")]
-pub(super) async fn ask_all(
-    api: &Api,
-    path: &str,
-    body: &str,
-) -> Vec<(String, String, Result<Value, String>)> {
-    others::of_all(&api.member, path, body).await
-}
-
 pub(super) async fn send(exchange: &mut Exchange<'_>, answer: &Value) -> Result<(), Fault> {
     let headers = &[("Cache-Control", "no-store"), ("X-Content-Type-Options", "nosniff")];
     let head = Head { status: status::OK, content_type: "application/json", headers };
@@ -111,13 +106,14 @@ async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Resu
     }
     let seen = boards::all(api).await?;
     let value = |text: &String| serde_json::from_str::<Value>(text).unwrap_or_default();
-    let overview = json!({
+    let mut overview = json!({
         "cluster": value(&seen.cluster),
         "boards": seen.boards.values().map(value).collect::<Vec<_>>(),
         "devices": devices(api, caller).await,
         "services": services(api, caller).await?,
         "troubles": if may_see_troubles(api, caller).await { troubles(api).await? } else { Value::Null },
     });
+    summarize(&mut overview);
     send(exchange, &overview).await
 }
 
@@ -150,7 +146,7 @@ async fn devices(api: &Api, caller: &Caller) -> Value {
     use crate::api::rest::devices::{Readable, view};
     let (Ok(view), Ok(readable)) = (view(api), Readable::of(api, caller).await) else { return Value::Null };
     let mut follower = view.follow();
-    let all = follower.changed().await;
+    let all = follower.loaded().await;
     let Some(house) = follower.house() else { return Value::Null };
     let devices = all.devices.iter().filter(|device| readable.has(api, &device.to_string()));
     devices.map(|device| live::device(device, &house)).collect()
@@ -163,17 +159,13 @@ async fn devices(_: &Api, _: &Caller) -> Value {
 
 async fn services(api: &Api, caller: &Caller) -> Result<Value, Fault> {
     let Some(prefix) = readable(caller, SERVICES.as_bytes()) else { return Ok(Value::Null) };
-    let range = KeyRange::prefix(&prefix);
-    if api.authorize(caller, Needs::of(Need::Read(range.clone()))).await.is_err() {
+    if api.authorize(caller, Needs::of(Need::Read(KeyRange::prefix(&prefix)))).await.is_err() {
         return Ok(Value::Null);
     }
-    let mut reader = api.member.range(RangeRequest { range, ..RangeRequest::default() }, true).await?;
-    let mut all = Vec::new();
-    loop {
-        let slice = reader.next().await?;
-        all.extend(slice.rows.iter().filter_map(|row| live::service(&row)));
-        if slice.end.is_some() {
-            return Ok(all.into());
-        }
-    }
+    // Clients can write more than this board reads at once. The rest of the overview is still needed then.
+    let Ok(listing) = api.catalogue.list(&prefix).await else { return Ok(Value::Null) };
+    let all = listing.into_iter().flat_map(|(service, instances)| {
+        instances.into_iter().map(move |(board, instance)| live::instance(&service, &board, Some(instance)))
+    });
+    Ok(all.collect())
 }

@@ -123,7 +123,7 @@ pub(super) async fn of_board(member: &Member, board: &str, path: &str) -> Result
 /// Asks all other boards at the same time, by https only, because `body` may hold a secret. Each has its name, the address at which it has
 /// answered, and its answer.
 #[cfg(feature = "page")]
-pub(super) async fn of_all(
+pub(in crate::api) async fn ask_all(
     member: &Member,
     path: &str,
     body: &str,
@@ -196,10 +196,7 @@ async fn ask(endpoint: &Endpoint, info: &MemberInfo) -> Answer {
     let answer = match ask_plain(endpoint, request, ANSWER).await {
         Ok(answer) => answer,
         Err(_) if is_elsewhere => return unknown(ONLY_ITSELF),
-        Err(why) if begun.elapsed() >= ANSWER => {
-            let why = format!("{why}: check whether its process is stopped or its disk is stuck");
-            return Err(Unknown { why, is_trouble: true });
-        }
+        Err(why) if begun.elapsed() >= ANSWER => return Err(Unknown { why, is_trouble: true }),
         Err(why) => return unknown(why),
     };
     let board = serde_json::from_slice::<Value>(&answer.body).ok().filter(|_| answer.status == 200);

@@ -5,6 +5,7 @@
 //!   event: boards     {"cluster":{..},"ids":["8e9e..",..],"changed":[{"id":"8e9e..",..}]}
 //!   event: devices    {"all":true,"items":[..]}          all of them; without `all`, changes. After one with `more`, the next goes on
 //!   event: services   the same
+//!   event: offline    [{"service":"web","board":"hall",..}]   the services of offline boards, whose keys may have expired
 //!   event: troubles   [{"host":"hall","why":".."}]       with boards: files and mirrors that fail
 //!   event: denied     {"show":"devices","why":".."}
 //!   event: keys       {}                                 something below the prefix has changed: the page reads it again
@@ -92,6 +93,8 @@ struct Live<'a, 'x> {
     boards: Option<Rc<Seen>>,
     /// The same for troubles.
     troubles: Option<Value>,
+    /// The prefix of the services that the page shows.
+    services: Option<Bytes>,
     asking: Option<Job<()>>,
     look_at: Instant,
     told_at: Instant,
@@ -129,6 +132,7 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
         devices: None,
         boards: shown.contains(&"boards").then(Rc::default),
         troubles: overview::may_see_troubles(api, caller).await.then_some(Value::Null),
+        services: None,
         asking: None,
         look_at: now,
         told_at: now,
@@ -196,7 +200,7 @@ impl Live<'_, '_> {
             Err(refusal) => return self.deny("devices", &refusal).await,
         };
         let mut follower = crate::api::rest::devices::view(self.api)?.follow();
-        let all = follower.changed().await;
+        let all = follower.loaded().await;
         self.devices = Some((follower, readable));
         self.send_devices(&all, true).await
     }
@@ -232,6 +236,7 @@ impl Live<'_, '_> {
         if let Err(refusal) = self.api.authorize(caller, Needs::of(Need::Read(range.clone()))).await {
             return self.deny("services", &refusal).await;
         }
+        self.services = Some(range.key.clone());
         let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
         let mut reader = self.api.member.range(request, true).await?;
         self.stream.create(SERVICES_WATCH, changes_after(range, reader.revision()))?;
@@ -333,6 +338,18 @@ impl Live<'_, '_> {
         let known = self.boards.replace(seen.clone()).unwrap_or_default();
         if known == seen {
             return Ok(());
+        }
+        if let Some(prefix) = self.services.as_ref().filter(|_| known.offline != seen.offline) {
+            let offline = self
+                .api
+                .catalogue
+                .registered(prefix)
+                .await?
+                .into_iter()
+                .filter(|(_, board, _)| seen.offline.contains(board));
+            let items =
+                offline.map(|(service, board, instance)| live::instance(&service, &board, Some(instance)));
+            self.send("offline", &items.collect()).await?;
         }
         let changed = seen.boards.iter().filter(|(id, board)| known.boards.get(*id) != Some(board));
         let changed: Vec<&str> = changed.map(|(_, board)| &**board).collect();

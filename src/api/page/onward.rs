@@ -84,7 +84,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let mut pages = Vec::new();
     if let Some(token) = own {
         let request = json!({ "token": token }).to_string();
-        for (board, url, answer) in overview::ask_all(api, "/page/keep", &request).await {
+        for (board, url, answer) in overview::ask_all(&api.member, "/page/keep", &request).await {
             let code = answer.as_ref().ok().and_then(|answer: &Value| answer["code"].as_str());
             pages.extend(code.map(|code| json!({ "board": board, "url": format!("{url}/#{code}") })));
         }

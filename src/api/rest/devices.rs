@@ -172,7 +172,7 @@ async fn change(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<
     let is_momentary = overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
     let is_pulse = is_momentary && command != Command::Act(Action::Level(Level::OFF));
     let answer = json!({
-        "device": device.to_string(), "state": done.state, "shared": done.is_shared, "quorum": api.member.has_leader(),
+        "device": device.to_string(), "state": done.state, "shared": done.is_shared, "quorum": api.member.is_current(),
         "pulsed": is_pulse, "notes": overview.notes,
     });
     reply(exchange, answer.to_string().as_bytes()).await

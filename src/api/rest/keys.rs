@@ -231,7 +231,7 @@ fn output_here<'a>(api: &'a Api, key: &[u8]) -> Option<(&'a crate::devices::Hand
     use crate::device::{DeviceName, Part};
     let (device, part) = DeviceName::of_key(key)?;
     let own = api.devices.as_ref()?.own()?;
-    let is_here = !api.member.has_leader() && device.board == api.member.name();
+    let is_here = !api.member.is_current() && device.board == api.member.name();
     (is_here && part == Part::Set).then_some((own, device.name))
 }
 

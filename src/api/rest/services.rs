@@ -18,7 +18,7 @@ use crate::{
     },
     auth::Need,
     http::{Closed, Exchange, Head, decode_query},
-    services::{Denied, Instance, SERVICES, Wish, key, of_key, plain_name},
+    services::{Denied, SERVICES, Wish, key, plain_name},
     types::{Error, KeyRange},
 };
 
@@ -54,15 +54,8 @@ async fn list(
 ) -> Result<(), Fault> {
     let name = name.map(plain_name).transpose().map_err(wrong)?;
     let below = name.as_ref().map_or(SERVICES.to_owned(), |name| format!("{SERVICES}{name}/"));
-    let range = KeyRange::prefix(below.as_bytes());
-    api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
-    let (rows, _) = api.member.read_here(range).await?;
-    let mut services: BTreeMap<&str, BTreeMap<&str, Instance>> = BTreeMap::new();
-    for row in &rows {
-        if let (Some((service, board)), Some(instance)) = (of_key(&row.key), Instance::parse(&row.value)) {
-            services.entry(service).or_default().insert(board, instance);
-        }
-    }
+    api.authorize(caller, Needs::of(Need::Read(KeyRange::prefix(below.as_bytes())))).await?;
+    let services = api.catalogue.list(below.as_bytes()).await?;
     let text = match &name {
         None => serde_json::to_vec(&services),
         Some(name) => match services.get(&**name) {

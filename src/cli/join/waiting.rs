@@ -5,7 +5,7 @@ use crate::{
     client::{Client, ClientError},
     config::Settings,
     join::Way,
-    rpc::MemberListResponse,
+    rpc::{Condition, MemberListResponse, conditions},
     types::AuthError,
 };
 
@@ -70,11 +70,15 @@ async fn ask(client: &Client, settings: &Settings, had_data: bool) -> Result<Ans
         }
         status => status?,
     };
-    let note = |start: &str| status.notes.iter().find(|note| note.starts_with(start)).cloned();
-    if let Some(ignored) = note(OF_DATA[0]) {
-        return Ok(Answer::Refused(ignored));
+    let conditions = client.conditions().await?;
+    let find = |code| conditions.iter().find(|condition| condition.is(code));
+    if let Some(ignored) = find(conditions::DISCOVERY_IGNORED) {
+        return Ok(Answer::Refused(ignored.to_string()));
     }
-    if let Some(forming) = note("waiting for ") {
+    if find(conditions::CLUSTER_REPLACED).is_some() {
+        return Ok(Answer::Refused(format!("{}, which was replaced by a recovery", OF_DATA[1])));
+    }
+    if let Some(forming) = find(conditions::FORMING) {
         let said = format!("This board has begun the cluster. It is {forming}");
         return Ok(Answer::Done(Joined::plain(said)));
     }
@@ -87,9 +91,15 @@ async fn ask(client: &Client, settings: &Settings, had_data: bool) -> Result<Ans
     }
     let own_id = status.header.map_or(0, |header| header.member_id);
     Ok(if is_own_view {
-        Answer::NotYet(client.why().await.unwrap_or_else(|| "the cluster does not answer yet".to_owned()))
+        // The text must not change with time, because each new text is printed.
+        let fresh = if had_data {
+            ". If this board's cluster was recovered or restored, run `sudo solder join --fresh`"
+        } else {
+            ""
+        };
+        Answer::NotYet(format!("waiting for a leader; `solder status` shows why{fresh}"))
     } else {
-        Answer::Done(joined(&list, own_id, settings.replaces.as_deref(), &status.notes))
+        Answer::Done(joined(&list, own_id, settings.replaces.as_deref(), find(conditions::NOT_REPLACED)))
     })
 }
 
@@ -108,18 +118,22 @@ async fn other_cluster(client: &Client, settings: &Settings) -> Result<Option<St
     }))
 }
 
-fn joined(list: &MemberListResponse, own_id: u64, replaces: Option<&str>, notes: &[String]) -> Joined {
+fn joined(
+    list: &MemberListResponse,
+    own_id: u64,
+    replaces: Option<&str>,
+    not_replaced: Option<&Condition>,
+) -> Joined {
     let own = list.members.iter().find(|member| member.id == own_id).map(|member| &*member.name);
     let mut names: Vec<&str> = list.members.iter().map(|member| &*member.name).collect();
     names.sort_unstable();
     let said = format!("{} is a member of the cluster: {}", own.unwrap_or("This board"), names.join(", "));
     let Some(name) = replaces else { return Joined::plain(said) };
-    let about = |start: String| notes.iter().find(|note| note.starts_with(&start)).cloned();
     if own == Some(name) {
-        let free = about(format!("no member was called {name}")).map(|note| format!("\n{note}"));
+        let free = not_replaced.map(|condition| format!("\n{condition}"));
         return Joined::plain(said + &free.unwrap_or_default());
     }
-    let why = about(format!("{name} is not replaced")).unwrap_or_else(|| {
+    let why = not_replaced.map(Condition::to_string).unwrap_or_else(|| {
         format!(
             "{name} is not replaced: this board was a member before. If {name} is gone for good, run `solder member remove {name}`, and \
              set `name = \"{name}\"` for this board"

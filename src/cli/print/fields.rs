@@ -6,14 +6,18 @@ use crate::{
     rpc::{KeyValue, ResponseHeader},
 };
 
+/// Prints a line `"Name" : value` for each field.
+macro_rules! fields {
+    ($out:expr, $($name:ident: $value:expr),+) => {{ $(line!($out, "\"{}\" : {}", stringify!($name), $value);)+ }};
+}
+
 /// Returns false for those that etcdctl does not print as fields.
 pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
     match answer {
         Answer::Get(response) => {
             header(&response.header, out);
             response.kvs.iter().for_each(|kv| key_value("", kv, out));
-            line!(out, "\"More\" : {}", response.more);
-            line!(out, "\"Count\" : {}", response.count);
+            fields!(out, More: response.more, Count: response.count);
         }
         Answer::Put(response) => {
             header(&response.header, out);
@@ -21,12 +25,12 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
         }
         Answer::Delete(response) => {
             header(&response.header, out);
-            line!(out, "\"Deleted\" : {}", response.deleted);
+            fields!(out, Deleted: response.deleted);
             response.prev_kvs.iter().for_each(|kv| key_value("Prev", kv, out));
         }
         Answer::Txn(response) => {
             header(&response.header, out);
-            line!(out, "\"Succeeded\" : {}", response.succeeded);
+            fields!(out, Succeeded: response.succeeded);
             for answer in response.responses.iter().filter_map(Answer::of_operation) {
                 print(&answer, out);
             }
@@ -34,7 +38,7 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
         Answer::Watch(response) => {
             header(&response.header, out);
             for event in &response.events {
-                line!(out, "\"Type\" : {}", event_name(event.kind));
+                fields!(out, Type: event_name(event.kind));
                 event.prev_kv.iter().for_each(|kv| key_value("Prev", kv, out));
                 event.kv.iter().for_each(|kv| key_value("", kv, out));
             }
@@ -51,7 +55,7 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
         Answer::TimeToLive { response, .. } => {
             header(&response.header, out);
             lease(response.id, response.ttl, out);
-            line!(out, "\"GrantedTTL\" : {}", response.granted_ttl);
+            fields!(out, GrantedTTL: response.granted_ttl);
             response.keys.iter().for_each(|key| line!(out, "\"Key\" : {}", quote(key)));
         }
         Answer::Leases(response) => {
@@ -64,76 +68,62 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
                 header(&response.header, out);
             }
             for alarm in &response.alarms {
-                line!(out, "\"MemberID\" : {}", alarm.member_id);
-                line!(out, "\"AlarmType\" : {}", alarm.alarm.name().unwrap_or("unknown"));
+                fields!(out, MemberID: alarm.member_id, AlarmType: alarm.alarm.name().unwrap_or("unknown"));
                 line!(out, "");
             }
         }
         Answer::Members(response, known, positions) => {
             header(&response.header, out);
             for member in &response.members {
-                line!(out, "\"ID\" : {}", member.id);
-                line!(out, "\"Name\" : {}", quote(member.name.as_bytes()));
+                fields!(out, ID: member.id, Name: quote(member.name.as_bytes()));
                 for url in &member.peer_urls {
-                    line!(out, "\"PeerURL\" : {}", quote(url.as_bytes()));
+                    fields!(out, PeerURL: quote(url.as_bytes()));
                 }
                 for url in &member.client_urls {
-                    line!(out, "\"ClientURL\" : {}", quote(url.as_bytes()));
+                    fields!(out, ClientURL: quote(url.as_bytes()));
                 }
-                line!(out, "\"IsLearner\" : {}", member.is_learner);
+                fields!(out, IsLearner: member.is_learner);
                 if is_unreached(known, member.id) {
                     line!(out, "\"Unreachable\" : true");
                 }
                 if !known.roles.is_empty() {
                     let role = role_of(&known.roles, member.id);
-                    line!(out, "\"Since\" : {}", role.since);
-                    line!(out, "\"Why\" : {}", quote(role.why.as_bytes()));
+                    fields!(out, Since: role.since, Why: quote(role.why.as_bytes()));
                 }
                 if let Some(position) = positions.iter().find(|position| position.id == member.id) {
-                    line!(out, "\"Source\" : {}", position.source);
-                    line!(out, "\"Behind\" : {}", position.behind);
-                    line!(out, "\"Age\" : {}", position.age);
+                    fields!(out, Source: position.source, Behind: position.behind, Age: position.age);
                 }
                 line!(out, "");
             }
         }
         Answer::Health(all) => {
             for health in *all {
-                line!(out, "\"Endpoint\" : {}", quote(health.endpoint.as_bytes()));
-                line!(out, "\"Health\" : {}", health.trouble.is_none());
-                line!(out, "\"Took\" : {}", duration(health.took));
-                line!(out, "\"Error\" : {}", health.error());
+                fields!(out, Endpoint: quote(health.endpoint.as_bytes()), Health: health.trouble.is_none());
+                fields!(out, Took: duration(health.took), Error: health.error());
                 line!(out, "");
             }
         }
         Answer::Status(all) => {
             for (endpoint, status) in *all {
                 header(&status.header, out);
-                line!(out, "\"Version\" : {}", quote(status.version.as_bytes()));
-                line!(out, "\"DBSize\" : {}", status.db_size);
-                line!(out, "\"Leader\" : {}", status.leader);
-                line!(out, "\"IsLearner\" : {}", status.is_learner);
-                line!(out, "\"RaftIndex\" : {}", status.raft_index);
-                line!(out, "\"RaftTerm\" : {}", status.raft_term);
-                line!(out, "\"RaftAppliedIndex\" : {}", status.raft_applied_index);
+                fields!(out, Version: quote(status.version.as_bytes()), DBSize: status.db_size);
+                fields!(out, Leader: status.leader, IsLearner: status.is_learner);
+                fields!(out, RaftIndex: status.raft_index, RaftTerm: status.raft_term);
+                fields!(out, RaftAppliedIndex: status.raft_applied_index);
                 line!(out, "\"Errors\" : [{}]", status.errors.join(" "));
-                line!(out, "\"Endpoint\" : {}", quote(endpoint.as_bytes()));
+                fields!(out, Endpoint: quote(endpoint.as_bytes()));
                 line!(out, "");
             }
         }
         Answer::Hashes(all) => {
             for (endpoint, response) in *all {
                 header(&response.header, out);
-                line!(out, "\"Endpoint\" : {}", quote(endpoint.as_bytes()));
-                line!(out, "\"Hash\" : {}", response.hash);
+                fields!(out, Endpoint: quote(endpoint.as_bytes()), Hash: response.hash);
                 line!(out, "");
             }
         }
         Answer::Snapshot(found) => {
-            line!(out, "\"Hash\" : {}", found.hash);
-            line!(out, "\"Revision\" : {}", found.revision);
-            line!(out, "\"Keys\" : {}", found.keys);
-            line!(out, "\"Size\" : {}", found.bytes);
+            fields!(out, Hash: found.hash, Revision: found.revision, Keys: found.keys, Size: found.bytes);
         }
         Answer::ClusterSettings(settings) => {
             header(&settings.header, out);
@@ -143,37 +133,29 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
         }
         Answer::KeyRenewed(_, renewed) => {
             header(&renewed.header, out);
-            line!(out, "\"Key\" : {:?}", renewed.key);
+            fields!(out, Key: quote(renewed.key.as_bytes()));
         }
         Answer::Invited(invited) => {
             header(&invited.header, out);
-            line!(out, "\"URL\" : {:?}", invited.url);
-            line!(out, "\"ID\" : {:?}", invited.id);
-            line!(out, "\"TTL\" : {}", invited.ttl);
+            fields!(out, URL: quote(invited.url.as_bytes()), ID: quote(invited.id.as_bytes()));
+            fields!(out, TTL: invited.ttl);
         }
         Answer::AccessMade(made) => {
             header(&made.header, out);
-            line!(out, "\"URL\" : {:?}", made.url);
-            line!(out, "\"TTL\" : {}", made.ttl);
-            line!(out, "\"Page\" : {:?}", made.page);
+            fields!(out, URL: quote(made.url.as_bytes()), TTL: made.ttl, Page: quote(made.page.as_bytes()));
         }
         Answer::Accesses(response) => {
             header(&response.header, out);
             for access in &response.accesses {
-                line!(out, "\"Name\" : {:?}", access.name);
-                line!(out, "\"ReadOnly\" : {}", access.read_only);
-                line!(out, "\"Prefix\" : {:?}", String::from_utf8_lossy(&access.prefix));
-                line!(out, "\"TTL\" : {}", access.ttl);
+                fields!(out, Name: quote(access.name.as_bytes()), ReadOnly: access.read_only);
+                fields!(out, Prefix: quote(&access.prefix), TTL: access.ttl);
             }
         }
         Answer::Invites(response) => {
             header(&response.header, out);
             for invite in &response.invites {
-                line!(out, "\"ID\" : {:?}", invite.id);
-                line!(out, "\"Replica\" : {}", invite.replica);
-                line!(out, "\"Uses\" : {}", invite.uses);
-                line!(out, "\"Used\" : {}", invite.used);
-                line!(out, "\"TTL\" : {}", invite.ttl);
+                fields!(out, ID: quote(invite.id.as_bytes()), Replica: invite.replica, Uses: invite.uses);
+                fields!(out, Used: invite.used, TTL: invite.ttl);
             }
         }
         Answer::AuthChanged(_, response) => header(&response.header, out),
@@ -181,8 +163,7 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
             header(&response.header, out);
             for permission in &response.perm {
                 line!(out, "\"PermType\" :  {}", permission.perm_type.name().unwrap_or("unknown"));
-                line!(out, "\"Key\" : {}", quote(&permission.key));
-                line!(out, "\"RangeEnd\" : {}", quote(&permission.range_end));
+                fields!(out, Key: quote(&permission.key), RangeEnd: quote(&permission.range_end));
             }
         }
         Answer::AuthStatus(_)
@@ -197,10 +178,8 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
 
 fn header(header: &Option<ResponseHeader>, out: &mut Vec<u8>) {
     let header = header.clone().unwrap_or_default();
-    line!(out, "\"ClusterID\" : {}", header.cluster_id);
-    line!(out, "\"MemberID\" : {}", header.member_id);
-    line!(out, "\"Revision\" : {}", header.revision);
-    line!(out, "\"RaftTerm\" : {}", header.raft_term);
+    fields!(out, ClusterID: header.cluster_id, MemberID: header.member_id, Revision: header.revision);
+    fields!(out, RaftTerm: header.raft_term);
 }
 
 fn key_value(prefix: &str, kv: &KeyValue, out: &mut Vec<u8>) {
@@ -213,6 +192,5 @@ fn key_value(prefix: &str, kv: &KeyValue, out: &mut Vec<u8>) {
 }
 
 fn lease(id: i64, ttl: i64, out: &mut Vec<u8>) {
-    line!(out, "\"ID\" : {id}");
-    line!(out, "\"TTL\" : {ttl}");
+    fields!(out, ID: id, TTL: ttl);
 }

@@ -12,6 +12,8 @@
 //! Not here: how a store is made of a snapshot (`snapshot`, `member`).
 
 mod accesses;
+mod probe;
+pub(super) mod recover;
 mod remarks;
 
 use std::path::{Path, PathBuf};
@@ -59,15 +61,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     };
     let settings = unit.settings(None)?;
     let dir = &settings.data_dir;
-    if dir.parent().is_none_or(|above| access(above, Access::WRITE_OK).is_err()) {
-        return Err(Failure::error(format_args!(
-            "{} is for root to replace: run `sudo solder restore '{}'`",
-            dir.display(),
-            file.display()
-        )));
-    }
-    let owner =
-        unit.owner(dir).ok_or_else(|| Failure::error("the user that the service runs as is unknown"))?;
+    let owner = owner_if_root(&unit, dir, &format!("restore '{}'", file.display()))?;
     let looked = snapshot::look(file, |key| is_private(key) || key.starts_with(SERVICES.as_bytes()))
         .map_err(Failure::error)?;
     let saved_ca = ca_copy::path(file).exists().then(|| ca_copy::beside(file)).transpose()?;
@@ -92,8 +86,19 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             remarks::tell(&done, &looked, &settings, old.as_deref());
             Ok(())
         }
-        Err(failure) => Err(undo(&unit, aside, failure)),
+        Err(failure) => Err(undo(&unit, aside, failure, "restored")),
     }
+}
+
+/// Checks that this user can replace the data directory, and returns the user and group of the service.
+fn owner_if_root(unit: &Unit, dir: &Path, command: &str) -> Result<(u32, u32), Failure> {
+    if dir.parent().is_none_or(|above| access(above, Access::WRITE_OK).is_err()) {
+        return Err(Failure::error(format_args!(
+            "{} is for root to replace: run `sudo solder {command}`",
+            dir.display()
+        )));
+    }
+    unit.owner(dir).ok_or_else(|| Failure::error("the user that the service runs as is unknown"))
 }
 
 /// What was restored.
@@ -190,7 +195,7 @@ async fn serves(client: &Client, is_alone: bool) -> Result<Answer<bool>, ClientE
 }
 
 /// Puts everything back, and says so.
-fn undo(unit: &Unit, aside: Option<Aside>, failure: Failure) -> Failure {
+fn undo(unit: &Unit, aside: Option<Aside>, failure: Failure, verb: &str) -> Failure {
     let why = failure.reason();
     let back = unit.stop().map_err(Failure::from).and_then(|()| aside.map_or(Ok(()), Aside::undo));
     let back =
@@ -198,7 +203,7 @@ fn undo(unit: &Unit, aside: Option<Aside>, failure: Failure) -> Failure {
             |()| if unit.is_running { unit.restart().map(drop).map_err(Failure::from) } else { Ok(()) },
         );
     match back {
-        Ok(()) => Failure::error(format_args!("{why}\nNothing was restored: the data is as it was before")),
-        Err(other) => Failure::error(format_args!("{why}\nNothing was restored, and: {}", other.reason())),
+        Ok(()) => Failure::error(format_args!("{why}\nNothing was {verb}: the data is as it was before")),
+        Err(other) => Failure::error(format_args!("{why}\nNothing was {verb}, and: {}", other.reason())),
     }
 }

@@ -9,7 +9,12 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::run::notify;
+use crate::{
+    client::Endpoint,
+    rpc::{Condition, conditions::SERVER_DOWN},
+    run::notify,
+    system::is_own_address,
+};
 
 const UNIT: &str = "solder.service";
 
@@ -27,9 +32,14 @@ pub(super) struct Unit {
     state_dir: String,
     /// It serves, or tries to.
     pub(super) is_running: bool,
+    /// Its process has exited with an error.
+    has_failed: bool,
+    /// The server's last message to systemd.
+    status_text: String,
 }
 
-/// The start that a restart ended.
+/// The start that a restart ended. The default stands for no restart.
+#[derive(Default)]
 pub(super) struct Restart {
     ended: String,
 }
@@ -54,14 +64,16 @@ impl Unit {
             return None;
         }
         let mut take = |name: &str| found.remove(name).unwrap_or_default();
-        let is_running = ["active", "activating", "reloading"].contains(&&*take("ActiveState"));
+        let state = take("ActiveState");
         Some(Unit {
             user: take("User"),
             group: take("Group"),
             environment: take("Environment"),
             config_dir: take("ConfigurationDirectory"),
             state_dir: take("StateDirectory"),
-            is_running,
+            is_running: ["active", "activating", "reloading"].contains(&&*state),
+            has_failed: state == "failed" || take("SubState").starts_with("auto-restart"),
+            status_text: take("StatusText"),
         })
     }
 
@@ -79,6 +91,32 @@ impl Unit {
 
     pub(super) fn state(&self, restart: &Restart) -> Result<State, String> {
         Ok(state(&show()?, &restart.ended))
+    }
+}
+
+/// Explains why these endpoints accept no connections. On a board with the service, `solder serve` would start a second, empty store.
+pub(super) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Condition {
+    let is_local = |endpoint: &str| {
+        endpoint.parse::<Endpoint>().is_ok_and(|endpoint| {
+            endpoint.name() == "localhost" || endpoint.name().parse().is_ok_and(is_own_address)
+        })
+    };
+    let Some(unit) = endpoints.into_iter().any(is_local).then(Unit::find).flatten() else {
+        return SERVER_DOWN.with("is a server running there? `solder serve` starts one", "");
+    };
+    let last = if unit.status_text.is_empty() { String::new() } else { format!(" ({})", unit.status_text) };
+    match (unit.has_failed, unit.is_running) {
+        (true, _) => SERVER_DOWN.with(
+            format!("the solder service has failed{last}"),
+            "fix the cause. `sudo journalctl -u solder` shows the log",
+        ),
+        (false, true) => SERVER_DOWN.with(
+            format!("the solder service is starting, or listens elsewhere{last}"),
+            "see `systemctl status solder`",
+        ),
+        (false, false) => {
+            SERVER_DOWN.with("the solder service is stopped", "run `sudo systemctl start solder`")
+        }
     }
 }
 

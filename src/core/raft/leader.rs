@@ -72,6 +72,9 @@ impl Node {
             // Another leader will soon take it.
             return Err(if self.relief().is_some() { Refusal::TooManyRequests } else { reason });
         }
+        if self.is_blocked_by_full_disk() {
+            return Err(Refusal::NoSpace);
+        }
         let id = EntryId { term: self.hard_state.term, index: self.log.last().index.next() };
         let entry = Entry { id, payload };
         if !self.has_room_for(entry.weight_bytes()) {

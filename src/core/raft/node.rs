@@ -370,6 +370,11 @@ impl Node {
         self.trim_log();
     }
 
+    /// The highest commit index that a leader has reported. This log may end before it.
+    pub fn heard_commit(&self) -> Index {
+        self.heard_commit.max(self.log.commit())
+    }
+
     /// The store has applied everything up to this index.
     pub fn applied(&mut self, index: Index) {
         self.log.applied_to(index);
@@ -391,7 +396,7 @@ impl Node {
                 let voters = self.members.latest().voters.iter().filter_map(|id| leader.peers.get(id));
                 // A new leader does not know yet what the voters need.
                 let is_new = leader.age_ticks < election_ticks;
-                let receiving = voters.filter(|peer| is_new || peer.is_receiving(election_ticks));
+                let receiving = voters.filter(|peer| is_new || peer.needs_log(&self.log, election_ticks));
                 (
                     leader.peers.values().filter_map(|peer| peer.pinned).min(),
                     receiving.map(|peer| peer.matched).min(),

@@ -131,11 +131,11 @@ impl Progress {
         }
     }
 
-    /// The peer accepts entries as they are sent, and has answered within this many ticks.
-    pub(super) fn is_receiving(&self, ticks: u32) -> bool {
-        self.stage == Stage::Replicate
-            && !self.is_spared
-            && self.silent_ticks.is_some_and(|silent| silent < ticks)
+    /// The peer has responded within this many ticks. It accepts entries, or will need them as soon as it is no longer spared.
+    pub(super) fn needs_log(&self, log: &Log, ticks: u32) -> bool {
+        let can_continue =
+            if self.is_spared { self.matched >= log.before().index } else { self.stage == Stage::Replicate };
+        can_continue && self.silent_ticks.is_some_and(|silent| silent < ticks)
     }
 
     pub(super) fn is_too_old(&self, log: &Log) -> bool {

@@ -10,6 +10,9 @@
 //! So the member keeps the space that it has reserved for deletes and compactions. If the voters with room are no majority, the leader
 //! sends entries to all voters, and names those that take them with a full disk ([`Node::overfilled`]): its caller then has puts refused.
 //!
+//! The leader keeps its log for a spared voter, up to `lag_bytes_max`. A voter that is further behind needs a copy of the store, for which
+//! it may have no space. If the quorum depends on such a voter, the leader rejects all proposals instead of letting them time out.
+//!
 //! A leader whose own disk is nearly full hands over, if a majority of the other voters has room (`transfer`).
 //!
 //! Members of earlier builds know none of this. As a leader, such a member ignores the message and goes on sending entries; then the
@@ -17,7 +20,7 @@
 
 use crate::types::{EntryId, Index, NodeId};
 
-use super::{Message, Node, node::State, quorum};
+use super::{Message, Node, node::State, progress::Stage, quorum};
 
 /// A member rejects an Append after this entry to say that its disk is nearly full. It cannot be meant otherwise, since all logs agree
 /// there.
@@ -66,6 +69,17 @@ impl Node {
             false => leader.peers.get(id).is_some_and(|peer| peer.is_full),
         };
         voters.iter().copied().filter(is_full).collect()
+    }
+
+    /// Leader: nothing can be committed until a voter with a full disk has received the store.
+    pub fn is_blocked_by_full_disk(&self) -> bool {
+        let State::Leader(leader) = &self.state else { return false };
+        let voters = &self.members.latest().voters;
+        let is_stuck =
+            |id| leader.peers.get(&id).is_some_and(|peer| peer.is_full && peer.stage == Stage::CatchUp);
+        !leader.has_roomy_majority
+            && voters.iter().any(|id| is_stuck(*id))
+            && !quorum::holds(voters, |id| id == self.options.id || self.hears(id) && !is_stuck(id))
     }
 
     /// Leader: this peer gets no entries, because its disk is nearly full.

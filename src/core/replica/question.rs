@@ -20,6 +20,10 @@ pub enum Question {
     Login(String),
     /// How far each member is. Only to a leader that has greeted with `Memory::relays`.
     Positions,
+    /// The member's conditions. `of_all` asks the leader to collect those of all members.
+    Conditions {
+        of_all: bool,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +43,8 @@ pub enum Reply {
     /// The user, and the auth revision at which the password was checked. `None`: the token is unknown, or has expired.
     Login(Option<(String, u64)>),
     Positions(Vec<crate::raft::Position>),
+    /// A JSON array, so that later versions can add fields.
+    Conditions(String),
 }
 
 /// The number of a `Reply::Roles` that answers no question. Builds that do not know it ignore it, like all replies that they do

@@ -51,7 +51,7 @@ mod write;
 pub use error::SnapshotError;
 pub use format::{Head, VERSION};
 pub use offline::{NewFile, replay, save_offline, stored};
-pub use own_keys::{Looked, OwnKey, OwnKeys, count_keys, look};
+pub use own_keys::{Looked, OwnKey, OwnKeys, count_keys, look, read_prefix};
 pub use read::{Block, Reader, Summary, members, verify};
 pub use restore::{RestoreOptions, Restored, forget_unfinished, make_log, restore};
 pub use write::{Content, SnapshotCursor, estimate_bytes, next_piece};

@@ -38,19 +38,25 @@ impl OwnKeys {
     }
 
     pub fn of_store(store: &Store) -> Result<OwnKeys, SnapshotError> {
-        let request = RangeRequest { range: KeyRange::prefix(PRIVATE), ..RangeRequest::default() };
-        let mut cursor = RangeCursor::new(RangeAt { request, at: KeyRev::end_of(store.revision()) });
-        let mut rows = Vec::new();
-        loop {
-            let slice = store.range(&mut cursor, SLICE)?;
-            rows.extend(slice.rows.iter().map(|row| OwnKey {
-                key: row.key.into(),
-                value: row.value.into(),
-                lease: row.lease,
-            }));
-            if slice.end.is_some() {
-                return Ok(OwnKeys::of(rows, store.leases().map_err(ReadError::from)?));
-            }
+        let rows = read_prefix(store, PRIVATE)?.into_iter().map(|row| OwnKey {
+            key: row.key,
+            value: row.value,
+            lease: row.lease,
+        });
+        Ok(OwnKeys::of(rows.collect(), store.leases().map_err(ReadError::from)?))
+    }
+}
+
+/// Reads all keys with this prefix from a store whose server does not run.
+pub fn read_prefix(store: &Store, prefix: &[u8]) -> Result<Vec<RevRecord>, SnapshotError> {
+    let request = RangeRequest { range: KeyRange::prefix(prefix), ..RangeRequest::default() };
+    let mut cursor = RangeCursor::new(RangeAt { request, at: KeyRev::end_of(store.revision()) });
+    let mut rows = Vec::new();
+    loop {
+        let slice = store.range(&mut cursor, SLICE)?;
+        rows.extend(slice.rows.iter().map(RevRecord::from));
+        if slice.end.is_some() {
+            return Ok(rows);
         }
     }
 }

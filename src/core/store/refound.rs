@@ -4,9 +4,11 @@ use super::{Store, StoreError, Table, format, state};
 use crate::types::{ClusterId, Membership, NodeId};
 
 impl Store {
-    /// Makes this the store of `cluster`, with `member` as its only member; all others are marked as removed. Nothing may be
-    /// pending. Uses one synced transaction.
-    pub fn refound(&mut self, cluster: ClusterId, member: NodeId) -> Result<(), StoreError> {
+    /// Makes this the store of `cluster`, with `member` as its only member and no alarms. All other members are marked as removed.
+    /// Nothing may be pending. Uses one synced transaction.
+    ///
+    /// A positive `bump` is added to the revision, and all older revisions are compacted.
+    pub fn refound(&mut self, cluster: ClusterId, member: NodeId, bump: i64) -> Result<(), StoreError> {
         assert!(
             !self.has_pending() && self.unfinished.is_none(),
             "entries behind {} are pending",
@@ -18,7 +20,11 @@ impl Store {
         removed.extend(&others);
         as_of.state.cluster = cluster;
         as_of.state.membership = Membership { removed, ..Membership::of_voters([member]) };
-        as_of.state.alarms.retain(|(id, _)| *id == member);
+        as_of.state.alarms.clear();
+        if bump > 0 {
+            as_of.state.revision.0 = as_of.state.revision.0.saturating_add(bump);
+            as_of.state.compacted = as_of.state.revision;
+        }
         self.backend.write(&mut |txn| {
             for id in &others {
                 txn.delete(Table::Members, &format::member_key(*id))?;

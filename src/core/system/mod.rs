@@ -9,6 +9,6 @@ mod storage;
 pub use self::{
     files::{owner_only, rename, sync_directory, write_whole},
     priority::lower_priority,
-    sockets::{host_name, is_own_address, listen, listen_early},
+    sockets::{explain_bind_error, host_name, is_own_address, listen, listen_early},
     storage::{Unfit, Volatile, is_copied_on_write, overwrite_in_place, unfit, volatile},
 };

@@ -71,6 +71,21 @@ pub fn host_name() -> String {
     uname().nodename().to_string_lossy().into_owned()
 }
 
+/// Explains why an address cannot be bound. `flag` is the setting that selects the address.
+pub fn explain_bind_error(address: impl std::fmt::Display, flag: &str, error: &io::Error) -> String {
+    let cause = match error.kind() {
+        io::ErrorKind::AddrInUse => {
+            format!("another program listens there: stop it, or choose another port with {flag}")
+        }
+        io::ErrorKind::AddrNotAvailable => "this board has no such address: see `ip address`".to_owned(),
+        io::ErrorKind::PermissionDenied => {
+            format!("ports below 1024 need rights: choose another with {flag}")
+        }
+        _ => error.to_string(),
+    };
+    format!("cannot listen on {address}: {cause}")
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::TcpStream;

@@ -1,7 +1,6 @@
-//! Beginnings of sentences about the cluster that programs recognise.
+//! Beginnings of sentences that version 0.2.0 and existing programs match, so they are part of the protocol.
 //!
-//! Members and clients of released builds look for exactly these, so they are part of the protocol. What follows them in a
-//! sentence is free.
+//! New code uses the codes of conditions instead.
 
 /// A note of a status: the cluster decides nothing, because it has no leader.
 pub const NO_LEADER: &str = "no leader";

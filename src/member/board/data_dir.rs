@@ -69,6 +69,8 @@ pub(in crate::member) struct Identity {
     pub(in crate::member) incarnation: u64,
     /// The id of the new cluster that is being made of this data (see `force_new_cluster`).
     pub(in crate::member) becomes: Option<ClusterId>,
+    /// The `force-new-cluster` in the config file or the environment has acted. A start without the setting resets this.
+    pub(in crate::member) is_forced: bool,
     /// When this member founded its cluster, alone or with others, in Unix seconds by its own clock. 0: it did not, or the time
     /// is unknown.
     pub(in crate::member) founded_s: u64,
@@ -91,6 +93,7 @@ struct Written {
     /// Absent in directories of 0.1.0.
     incarnation: Option<String>,
     becomes: Option<String>,
+    is_forced: Option<bool>,
     /// Absent where `Identity` has 0.
     founded_s: Option<u64>,
     /// Each as `number-mark`, in hexadecimal. Absent in directories of earlier builds.
@@ -235,6 +238,7 @@ impl DataDir {
             replaces: identity.replaces.clone(),
             incarnation: Some(format!("{:x}", identity.incarnation)),
             becomes: identity.becomes.map(|cluster| cluster.to_string()),
+            is_forced: identity.is_forced.then_some(true),
             founded_s: Some(identity.founded_s).filter(|at| (1..=i64::MAX as u64).contains(at)),
             starts: identity
                 .starts
@@ -338,6 +342,7 @@ fn read(path: &Path, text: &str) -> Result<Identity, OpenError> {
         replaces: written.replaces,
         incarnation: written.incarnation.map_or(Ok(0), |text| id("incarnation", &text))?,
         becomes: written.becomes.map(|text| id("becomes", &text).map(ClusterId)).transpose()?,
+        is_forced: written.is_forced.unwrap_or(false),
         founded_s: written.founded_s.unwrap_or(0),
         starts: read_starts(&written.starts).ok_or_else(|| bad("starts cannot be read".into()))?,
     })

@@ -43,6 +43,8 @@ pub struct Options {
     pub start: Start,
     /// Makes a cluster of this member alone from its data.
     pub force_new_cluster: bool,
+    /// `force_new_cluster` comes from the config file or the environment, so it will be there at the next start too.
+    pub is_force_persistent: bool,
     pub client_urls: Vec<String>,
     /// Where and as what this board serves clients by https.
     pub https: Https,
@@ -155,6 +157,7 @@ impl Options {
             peer_urls: vec![DEFAULT_PEER_URL.into()],
             start: Start::Alone,
             force_new_cluster: false,
+            is_force_persistent: false,
             client_urls: vec!["http://localhost:2379".into()],
             https: Https { port: 2379, pin: None, policy: Default::default() },
             learners_max: 1,

@@ -12,7 +12,6 @@ pub(super) mod leases;
 pub(super) mod logins;
 pub(super) mod member_table;
 pub(super) mod metrics;
-pub(super) mod notes;
 pub(super) mod opened;
 pub(super) mod questions;
 pub(super) mod quota;

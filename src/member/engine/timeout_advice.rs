@@ -7,6 +7,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::rpc::{Condition, conditions::TIMEOUTS_TOO_SHORT};
+
 /// Measurements count for at least one window and at most two.
 const WINDOW: Duration = Duration::from_secs(150);
 
@@ -71,7 +73,7 @@ impl Advice {
     }
 
     /// What was measured, and the heartbeat interval and election timeout that would suit, if those in use are too short.
-    pub(super) fn suggest(&self, heartbeat: Duration, election: Duration) -> Option<String> {
+    pub(super) fn suggest(&self, heartbeat: Duration, election: Duration) -> Option<Condition> {
         let round_trip = self.links[0].with(self.links[1])?;
         let sync = self.syncs[0].with(self.syncs[1]).unwrap_or_default();
         let needed_heartbeat = round_up(round_trip);
@@ -81,13 +83,11 @@ impl Advice {
         }
         let heartbeat = needed_heartbeat.max(heartbeat);
         let election = needed_election.max(election).max(10 * heartbeat);
-        Some(format!(
-            "round trips take {} ms and syncs {} ms: --heartbeat-interval {} and --election-timeout {} would suit (`solder \
-             cluster set` changes them for all members)",
-            round_trip.as_millis(),
-            sync.as_millis(),
-            heartbeat.as_millis(),
-            election.as_millis()
+        let [round_trip, sync, heartbeat, election] =
+            [round_trip, sync, heartbeat, election].map(|time| time.as_millis());
+        Some(TIMEOUTS_TOO_SHORT.with(
+            format!("round trips take {round_trip} ms and syncs {sync} ms"),
+            format!("`solder cluster set --heartbeat-interval {heartbeat} --election-timeout {election}` would suit"),
         ))
     }
 }
@@ -107,12 +107,12 @@ mod tests {
         let mut advice = Advice::new(Instant::now());
         round_trips.iter().for_each(|ms| advice.round_trip(*ms * MS));
         syncs.iter().for_each(|ms| advice.sync(*ms * MS));
-        advice.suggest(100 * MS, 1000 * MS)
+        advice.suggest(100 * MS, 1000 * MS).map(|condition| condition.fix)
     }
 
     fn suits(suggestion: Option<String>, heartbeat_ms: u32, election_ms: u32) -> bool {
         let timeouts =
-            format!(": --heartbeat-interval {heartbeat_ms} and --election-timeout {election_ms} would suit");
+            format!("set --heartbeat-interval {heartbeat_ms} --election-timeout {election_ms}` would suit");
         suggestion.is_some_and(|text| text.contains(&timeouts))
     }
 

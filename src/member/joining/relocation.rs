@@ -202,7 +202,13 @@ impl Member {
                 return;
             }
             match asker.ask(std::slice::from_ref(&url), ANSWER_MAX).await {
-                Ok(told) if told.cluster != self.engine.identity.cluster || told.member == me => {}
+                Ok(told) if told.member == me => {}
+                // A connection shows whether that member was recovered. Without this, a learner would not make one.
+                Ok(told) if told.cluster != self.engine.identity.cluster => self.engine.look(|core| {
+                    if core.is_voter(told.member) {
+                        core.try_voters();
+                    }
+                }),
                 Ok(told) if told.removed.contains(&me) => {
                     return self.engine.look(|core| core.is_removed_by(told.member));
                 }

@@ -19,6 +19,7 @@ use async_io::Timer;
 
 use crate::{
     autopilot::{Contact, span},
+    rpc::conditions::NOT_REPLACED,
     types::{Error, NodeId},
 };
 
@@ -142,11 +143,10 @@ impl Member {
             log::warn!("cannot save this board's new name: {error}");
         }
         if was_free {
-            let text = format!(
+            let details = format!(
                 "no member was called {name}, so --replace has replaced none: this board has that name now"
             );
-            log::warn!("{text}");
-            self.note("replace", Some(text));
+            self.warn(NOT_REPLACED.with(details, ""));
         }
         self.engine.look(|core| core.publish_name(name.to_owned()));
         let is_known = self.engine.until(|core| core.own_row().is_some_and(|row| row.name == name));
@@ -158,13 +158,12 @@ impl Member {
         if let Err(error) = self.engine.rewrite(|identity| identity.replaces = None) {
             log::warn!("this board tries again to replace {name} at its next start: {error}");
         }
-        let text = format!(
-            "{name} is not replaced: {why}. This board has joined beside it, as {}. To replace it all the same, stop {name}, run `solder \
-             member remove {name}`, and start this board with --name={name}",
-            self.name()
+        let details =
+            format!("{name} is not replaced: {why}. This board has joined beside it, as {}", self.name());
+        let fix = format!(
+            "to replace it anyway, stop {name}, run `solder member remove {name}`, and start this board with --name={name}"
         );
-        log::warn!("{text}");
-        self.note("replace", Some(text));
+        self.warn(NOT_REPLACED.with(details, fix));
     }
 }
 

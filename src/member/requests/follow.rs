@@ -5,11 +5,14 @@ use crate::{
         handle::Member,
         watches::{SharedEvent, WatchNews},
     },
-    store::RevRecord,
+    store::{RangeCursor, RevRecord},
     types::{Error, KeyRange, RangeRequest, Revision},
 };
 
-use super::watches::{WatchId, WatchRequest, WatchStream};
+use super::{
+    range::RangeReader,
+    watches::{WatchId, WatchRequest, WatchStream},
+};
 
 /// The only watch on a stream of `Member::follow`.
 const FOLLOWED: WatchId = WatchId(0);
@@ -37,25 +40,14 @@ impl Member {
         matches: impl Fn(&[u8]) -> bool,
     ) -> Result<(Vec<RevRecord>, Revision), Error> {
         let request = RangeRequest { range: range.clone(), revision, ..RangeRequest::default() };
-        let mut reader = self.range(request, true).await?;
-        let (mut rows, revision, mut bytes) = (Vec::new(), reader.revision(), 0);
-        loop {
-            let slice = reader.next().await?;
-            let matching = || slice.rows.iter().filter(|row| matches(row.key));
-            bytes += matching().map(|row| row.weight_bytes()).sum::<u64>();
-            if bytes > BYTES_MAX {
-                log::warn!(
-                    "the keys from {:?} on take more than {} MiB, which this board does not read at once: delete what is not needed",
-                    range.key,
-                    BYTES_MAX >> 20
-                );
-                return Err(Error::RequestTooLarge);
-            }
-            rows.extend(matching().map(RevRecord::from));
-            if slice.end.is_some() {
-                return Ok((rows, revision));
-            }
-        }
+        collect(self.range(request, true).await?, &range, matches).await
+    }
+
+    /// Like `read_here`, for keys that are hidden from clients.
+    pub(in crate::member) async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
+        let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
+        let reader = RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
+        Ok(collect(reader, &range, |_| true).await?.0)
     }
 
     /// Like `read_here`, with a stream of all later changes.
@@ -69,6 +61,31 @@ impl Member {
         let mut stream = self.watch_stream();
         stream.create(FOLLOWED, changes_after(range, revision))?;
         Ok(stream)
+    }
+}
+
+async fn collect(
+    mut reader: RangeReader,
+    range: &KeyRange,
+    matches: impl Fn(&[u8]) -> bool,
+) -> Result<(Vec<RevRecord>, Revision), Error> {
+    let (mut rows, revision, mut bytes) = (Vec::new(), reader.revision(), 0);
+    loop {
+        let slice = reader.next().await?;
+        let matching = || slice.rows.iter().filter(|row| matches(row.key));
+        bytes += matching().map(|row| row.weight_bytes()).sum::<u64>();
+        if bytes > BYTES_MAX {
+            log::warn!(
+                "the keys from {:?} on take more than {} MiB, which this board does not read at once: delete what is not needed",
+                range.key,
+                BYTES_MAX >> 20
+            );
+            return Err(Error::RequestTooLarge);
+        }
+        rows.extend(matching().map(RevRecord::from));
+        if slice.end.is_some() {
+            return Ok((rows, revision));
+        }
     }
 }
 

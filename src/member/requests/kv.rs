@@ -4,7 +4,6 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 use crate::{
     budget::Share,
-    logging::with_names,
     store::{self, RangeCursor, ReadError},
     types::{AlarmKind, AlarmRequest, Command, Error, NodeId, Outcome, RangeRequest, Revision, Term},
 };
@@ -38,8 +37,6 @@ pub struct Status {
     pub term: Term,
     pub is_learner: bool,
     pub alarms: Vec<(NodeId, AlarmKind)>,
-    /// Notes for operators: transfers under way, timeouts that do not suit.
-    pub notes: Vec<String>,
 }
 
 impl Engine {
@@ -244,7 +241,7 @@ impl Member {
 
     /// The progress of that. `None`: everything is applied.
     pub fn starting(&self) -> Option<String> {
-        self.engine.look(|core| core.starting())
+        self.engine.look(|core| core.starting()).map(|condition| condition.details)
     }
 
     /// Reads a range without hidden keys, linearizable or serializable. Its revision is pinned until the reader is dropped.
@@ -287,7 +284,7 @@ impl Member {
 
     pub async fn alarms(&self) -> Result<Vec<(NodeId, AlarmKind)>, Error> {
         self.read_barrier().await?;
-        Ok(self.engine.look(|core| core.alarms.clone()))
+        Ok(self.engine.look(|core| core.active_alarms()))
     }
 
     /// Waits until `to` leads. Errors: `NotLeader`: the leader has to be asked.
@@ -309,7 +306,6 @@ impl Member {
     }
 
     pub async fn status(&self) -> Result<Status, Error> {
-        let lack = self.why_no_leader().or_else(|| self.missing_voters());
         Ok(self.engine.look(|core| {
             let (node, figures) = (core.replica.node(), core.figures());
             Status {
@@ -321,8 +317,7 @@ impl Member {
                 applied_index: core.positions.applied.0,
                 term: node.term(),
                 is_learner: core.is_learner(core.me()),
-                alarms: core.alarms.clone(),
-                notes: lack.into_iter().chain(core.notes()).map(with_names).collect(),
+                alarms: core.active_alarms(),
             }
         }))
     }

@@ -137,6 +137,7 @@ impl Member {
             })),
             // A learner without the key asks the leader for it by itself.
             Question::CaKey => Ok(Reply::CaKey(self.engine.has_ca_key())),
+            Question::Conditions { of_all } => Ok(self.reply_with_conditions(of_all).await),
             Question::Login(token) => Ok(self.reply_of_login(&token)),
         }
     }

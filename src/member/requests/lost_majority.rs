@@ -3,12 +3,13 @@
 //!
 //! The answer comes from what this board knows, at once: the question arises when no other board answers.
 
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
 use crate::{
     autopilot::Contact,
     autopilot::span,
     peer::{PeerReach, PeerUrl},
+    rpc::{Condition, conditions},
     types::{
         NodeId,
         notes::{MISSING_VOTERS, NO_ANSWER_YET, NO_LEADER, NOT_REACHED},
@@ -22,7 +23,7 @@ use crate::member::engine::{
 
 use super::settings::MemberRole;
 
-/// Only after this time the advice mentions `--force-new-cluster`: used too early, it splits a cluster into two.
+/// Only after this time the advice mentions `solder recover`: used too early, it splits a cluster into two.
 const LOST_AFTER: Duration = Duration::from_secs(autopilot::REPLACE_AFTER_S as u64);
 
 /// The voters, as a board without a leader sees them.
@@ -34,6 +35,8 @@ struct Lack {
     missing: Vec<Missing>,
     /// How many of the reached voters do not vote because their storage went back in time, and what can be done.
     old: Option<(usize, String)>,
+    /// An election would have ended long ago.
+    is_overdue: bool,
 }
 
 struct Missing {
@@ -45,7 +48,7 @@ struct Missing {
 
 impl Member {
     /// Why this board knows no leader, and what can be done, in one line. `None`: it knows one.
-    pub fn why_no_leader(&self) -> Option<String> {
+    pub fn why_no_leader(&self) -> Option<Condition> {
         if self.has_leader() {
             return None;
         }
@@ -53,13 +56,15 @@ impl Member {
         self.engine.look(|core| {
             // A learner keeps no connections to voters, so it tries to connect when a client asks.
             core.try_voters();
-            (!core.voters().is_empty()).then(|| lack(core, &reach).to_string())
+            core.departure().or_else(|| (!core.voters().is_empty()).then(|| lack(core, &reach).condition()))
         })
     }
 
-    /// Why nothing can be written: there is no leader, or the cluster is still being founded. `None`: neither.
-    pub fn why_stuck(&self) -> Option<String> {
-        self.why_no_leader().or_else(|| self.engine.look(|core| core.founding_advice()))
+    /// Why requests wait: there is no leader, the cluster is still being founded, or this board is not current.
+    pub fn why_stuck(&self) -> Option<Condition> {
+        self.why_no_leader()
+            .or_else(|| self.engine.look(|core| core.founding_advice()))
+            .or_else(|| self.why_stale())
     }
 
     /// Why a write finds no room: which member's disk is full, or which store has reached its quota. `None`: there is room.
@@ -67,21 +72,24 @@ impl Member {
         self.engine.look(|core| core.why_no_room())
     }
 
-    /// Why a request may get no answer here although there is a leader: this board's disk is full. `None`: it has room.
-    pub fn why_behind(&self) -> Option<String> {
-        self.engine.look(|core| core.own_lack())
+    /// Why this board misses changes even if it has a leader.
+    pub fn why_stale(&self) -> Option<Condition> {
+        let me = self.id().to_string();
+        self.engine
+            .look(|core| core.conditions())
+            .into_iter()
+            .find(|one| one.makes_stale() && one.member == me)
     }
 
     /// Voters that this one does not reach, and what can be done about it. `None`: it reaches all, or is a learner, which does not
     /// need them.
-    pub fn missing_voters(&self) -> Option<String> {
+    pub fn missing_voters(&self) -> Option<Condition> {
         let reach = self.engine.peer_reach();
         let Lack { votes, missing, .. } = self.engine.look(|core| lack(core, &reach));
         (votes && !missing.is_empty()).then(|| {
-            format!(
-                "{MISSING_VOTERS}: {}. Start what is missing, or remove it if it is lost for good: `solder member remove NAME`",
-                listed(&missing)
-            )
+            let fix =
+                "start what is missing, or remove it if it is lost for good: `solder member remove NAME`";
+            conditions::BOARD_OFFLINE.with(format!("{MISSING_VOTERS}: {}", listed(&missing)), fix)
         })
     }
 
@@ -145,13 +153,13 @@ fn lack(core: &Core, reach: &[PeerReach]) -> Lack {
     reached.sort_unstable();
     missing.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     let old = core.why_old().map(|why| (core.old_voters().len(), why));
-    Lack { votes: core.voters().contains(&me), reached, missing, old }
+    Lack { votes: core.voters().contains(&me), reached, missing, old, is_overdue: core.is_election_overdue() }
 }
 
 impl Core {
     /// Tells the log why there is no leader.
     pub(in crate::member) fn warn_without_leader(&self, reach: &[PeerReach]) {
-        log::warn!("{}", lack(self, reach));
+        log::warn!("{}", self.departure().unwrap_or_else(|| lack(self, reach).condition()));
     }
 
     pub(in crate::member) fn voters(&self) -> Vec<NodeId> {
@@ -195,38 +203,35 @@ impl Missing {
     }
 }
 
-impl fmt::Display for Lack {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let voters = self.reached.len() + self.missing.len();
+impl Lack {
+    fn condition(&self) -> Condition {
+        let (count, names, missing) = (self.reached.len(), self.reached.join(", "), listed(&self.missing));
+        let voters = count + self.missing.len();
         let needed = voters / 2 + 1;
-        if self.reached.len() >= needed {
-            let reached = self.reached.join(", ");
-            write!(f, "{NO_LEADER}: {} of {voters} voters are reachable ({reached}), ", self.reached.len())?;
+        if count >= needed {
+            let start = format!("{NO_LEADER}: {count} of {voters} voters are reachable ({names}), ");
             return match &self.old {
-                Some((old, why)) if self.reached.len() - (*old).min(self.reached.len()) < needed => {
-                    write!(f, "but {why}")
-                }
-                _ => f.write_str("which is enough: one of them is elected within seconds"),
+                Some((old, why)) if count.saturating_sub(*old) < needed => conditions::NO_LEADER.with(format!("{start}but {why}"), ""),
+                _ if !self.is_overdue => conditions::NO_LEADER.with(start + "which is enough: one of them is elected within seconds", ""),
+                _ if self.missing.is_empty() => conditions::NO_LEADER
+                    .with(start + "but they elect none", "check the disks and logs of these boards, and the network between them"),
+                _ => conditions::LEADER_UNREACHABLE.with(
+                    format!("{start}but they probably follow a leader that this board cannot reach. Unreachable: {missing}"),
+                    "repair the network between this board and the unreachable ones",
+                ),
             };
         }
-        let reached =
-            if self.reached.is_empty() { String::new() } else { format!(" ({})", self.reached.join(", ")) };
+        let names = if count == 0 { names } else { format!(" ({names})") };
         let learner = if self.votes { "" } else { "this board is a learner; " };
-        write!(
-            f,
-            "{NO_LEADER}: {learner}{} of {voters} voters reachable{reached}. Unreachable: {}. Writes and linearizable reads need \
-             {needed}: start the others, or repair the network between them and this board; `solder get --consistency=s KEY` reads \
-             this board's own data",
-            self.reached.len(),
-            listed(&self.missing)
-        )?;
+        let details = format!(
+            "{NO_LEADER}: {learner}{count} of {voters} voters reachable{names}. Unreachable: {missing}. Writes and linearizable reads need {needed}"
+        );
+        let mut fix = "start the others, or repair the network between them and this board; `solder get --consistency=s KEY` reads this \
+                       board's own data".to_owned();
         if self.missing.iter().all(Missing::may_be_lost) {
-            f.write_str(
-                ". If they are lost for good, start this board once with --force-new-cluster: it continues alone, with the data \
-                 that it has",
-            )?;
+            fix += ". If they are lost for good, run `sudo solder recover`. Without the service, start this board once with --force-new-cluster";
         }
-        Ok(())
+        conditions::NO_QUORUM.with(details, fix)
     }
 }
 
@@ -276,10 +281,15 @@ mod tests {
             &[("https://[fe80::1]:2380", None), ("https://attic:1", Some("timed out"))],
             200,
         );
-        let lack =
-            Lack { votes: true, reached: vec!["kitchen".into()], missing: vec![hall, attic], old: None };
+        let lack = Lack {
+            votes: true,
+            reached: vec!["kitchen".into()],
+            missing: vec![hall, attic],
+            old: None,
+            is_overdue: false,
+        };
         assert_eq!(
-            lack.to_string(),
+            lack.condition().to_string(),
             "no leader: 1 of 3 voters reachable (kitchen). Unreachable: hall (10.0.0.2:2380, connection refused, for 40 s), \
              attic ([fe80::1]:2380, attic:1, timed out, for 3 min). Writes and linearizable reads need 2: start the others, or \
              repair the network between them and this board; `solder get --consistency=s KEY` reads this board's own data"
@@ -290,8 +300,15 @@ mod tests {
     fn others_are_given_up_late() {
         let text = |seconds| {
             let missing = [601, seconds].map(|seconds| missing("hall", &[], seconds));
-            Lack { votes: true, reached: vec!["kitchen".into()], missing: missing.into(), old: None }
-                .to_string()
+            Lack {
+                votes: true,
+                reached: vec!["kitchen".into()],
+                missing: missing.into(),
+                old: None,
+                is_overdue: false,
+            }
+            .condition()
+            .to_string()
         };
         assert!(!text(599).contains("--force-new-cluster"));
         assert!(text(600).contains("start this board once with --force-new-cluster"));
@@ -300,15 +317,22 @@ mod tests {
     #[test]
     fn a_learner_may_have_the_only_data() {
         let missing = vec![missing("hall", &[], 600)];
-        let text = Lack { votes: false, reached: Vec::new(), missing, old: None }.to_string();
+        let text = Lack { votes: false, reached: Vec::new(), missing, old: None, is_overdue: false }
+            .condition()
+            .to_string();
         assert!(text.contains("start this board once with --force-new-cluster"), "{text}");
     }
 
     #[test]
     fn a_learner_that_is_cut_off() {
-        let lack =
-            Lack { votes: false, reached: Vec::new(), missing: vec![missing("hall", &[], 3)], old: None };
-        let text = lack.to_string();
+        let lack = Lack {
+            votes: false,
+            reached: Vec::new(),
+            missing: vec![missing("hall", &[], 3)],
+            old: None,
+            is_overdue: false,
+        };
+        let text = lack.condition().to_string();
         let begin =
             "no leader: this board is a learner; 0 of 1 voters reachable. Unreachable: hall (for 3 s)";
         assert!(text.starts_with(begin), "{text}");
@@ -317,16 +341,44 @@ mod tests {
     #[test]
     fn an_election_is_under_way() {
         let reached = vec!["kitchen".into(), "hall".into()];
-        let lack = Lack { votes: true, reached, missing: vec![missing("attic", &[], 3)], old: None };
+        let lack = Lack {
+            votes: true,
+            reached,
+            missing: vec![missing("attic", &[], 3)],
+            old: None,
+            is_overdue: false,
+        };
         let expected = "no leader: 2 of 3 voters are reachable (kitchen, hall), which is enough: one of them is elected within seconds";
-        assert_eq!(lack.to_string(), expected);
+        assert_eq!(lack.condition().to_string(), expected);
+    }
+
+    #[test]
+    fn an_election_is_not_promised_forever() {
+        let reached = vec!["kitchen".into(), "hall".into()];
+        let lack = Lack {
+            votes: true,
+            reached,
+            missing: vec![missing("attic", &[], 60)],
+            old: None,
+            is_overdue: true,
+        };
+        assert!(lack.condition().is(conditions::LEADER_UNREACHABLE));
+        assert!(!lack.condition().details.contains("within seconds"));
     }
 
     #[test]
     fn reached_voters_with_older_storage_do_not_elect() {
         let lack = |old: &str, count| {
             let reached = vec!["kitchen".into(), "hall".into()];
-            Lack { votes: true, reached, missing: Vec::new(), old: Some((count, old.into())) }.to_string()
+            Lack {
+                votes: true,
+                reached,
+                missing: Vec::new(),
+                old: Some((count, old.into())),
+                is_overdue: true,
+            }
+            .condition()
+            .to_string()
         };
         let text = lack("hall is old", 1);
         assert_eq!(text, "no leader: 2 of 2 voters are reachable (kitchen, hall), but hall is old");

@@ -68,17 +68,12 @@ impl Member {
         self.engine.look(|core| core.is_corrupt)
     }
 
-    /// Why this member is not ready, if its storage went back in time.
-    pub fn old_storage(&self) -> Option<String> {
-        self.engine.look(|core| core.old_storage())
-    }
-
     /// The feature level that all members support; 0: the cluster has none yet.
     pub fn cluster_level(&self) -> u32 {
         self.engine.look(|core| core.member_table.cluster.level)
     }
 
-    /// Does this member know a leader?
+    /// Tells whether this member knows a leader. Its data may still be stale: see `is_current`.
     pub fn has_leader(&self) -> bool {
         self.engine.look(|core| core.leader().is_some())
     }
@@ -88,13 +83,13 @@ impl Member {
         self.engine.until(|core| core.leader().is_some() != had).await;
     }
 
-    /// Waits until there has been no leader for three election timeouts, as etcd does for streams that require a leader. It
-    /// polls, because thousands of streams may wait.
+    /// Waits until this member has not been current for three election timeouts, as etcd does for streams that require a leader.
+    /// It polls, because thousands of streams may wait.
     pub async fn leader_lost(&self) {
         let mut missed = 0;
         while missed < LEADERLESS_ELECTIONS {
             Timer::after(self.engine.look(|core| core.options.election)).await;
-            missed = if self.has_leader() { 0 } else { missed + 1 };
+            missed = if self.is_current() { 0 } else { missed + 1 };
         }
     }
 

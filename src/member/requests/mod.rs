@@ -2,6 +2,7 @@
 
 pub(super) mod console;
 pub(super) mod follow;
+mod health;
 pub(super) mod hidden_keys;
 pub(super) mod key_checksum;
 pub(super) mod kv;

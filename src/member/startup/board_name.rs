@@ -109,6 +109,7 @@ mod tests {
             replaces: None,
             incarnation: 3,
             becomes: None,
+            is_forced: false,
             founded_s: 0,
             starts: crate::types::Starts::default(),
         };

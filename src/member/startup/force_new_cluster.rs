@@ -1,9 +1,10 @@
-//! `--force-new-cluster`: makes a new cluster of this board alone from its data, for when the majority is lost for good.
+//! `--force-new-cluster` and `solder recover`: makes a new cluster of this board alone from its data, after the quorum is lost for good.
 //!
 //! ```text
 //!   member.toml: becomes = NEW     the point of no return: every later start continues
 //!   all entries of the log are applied, committed or not, and flushed to the database
 //!   database: cluster NEW, this member its only voter, all others removed
+//!   access tokens move to NEW; invitations and pending device commands are deleted
 //!   the log is removed, and a new one begins after the database's last entry
 //!   tls/: a new CA, if the cluster uses keys and this board does not have the old CA key
 //!   member.toml: cluster_id = NEW
@@ -14,24 +15,42 @@
 use std::{fs, sync::Arc};
 
 use crate::{
+    device::{Action, DEVICES, DeviceName, Level, Part},
     peer::BoardTls,
-    snapshot,
-    store::{Applying, Backend, Lmdb, Store},
+    snapshot::{self, SnapshotError},
+    store::{Applying, Backend, Lmdb, RevRecord, Store},
     system::sync_directory,
-    types::{ClusterId, Entry, EntryId, Index, Membership, NodeId, Payload},
+    types::{
+        Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership, NodeId,
+        Payload, ProposalId,
+    },
     wal,
 };
 
 use crate::member::{
     board::{
-        data_dir::{DataDir, Identity, draw, io_error, unless_missing},
+        data_dir::{DataDir, Identity, claim, draw, io_error, unless_missing},
         open_error::OpenError,
         options::Options,
     },
     engine::member_table::MemberTable,
 };
 
-use super::open::{open_disk, open_log};
+use super::{
+    inherited::carry_over_tokens,
+    open::{founder, open_disk, open_log},
+};
+
+/// Larger than any number of revisions that the lost boards can have been ahead by. etcd's manual suggests the same number.
+const RECOVERY_BUMP: i64 = 1_000_000_000;
+
+/// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as in etcd, this also bumps and compacts
+/// the revision. Only the named access tokens stay valid. The directory must be a copy, because an interrupted call is not resumed.
+pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
+    let dir = claim(&options.data_dir)?;
+    let identity = dir.identity(|| founder(options))?;
+    convert(options, &dir, Identity { becomes: Some(ClusterId(draw())), ..identity }, Some(tokens)).map(drop)
+}
 
 /// Starts the conversion if the option is set and the cluster has other members, or finishes one that was cut off.
 pub(in crate::member) fn refound(
@@ -39,21 +58,53 @@ pub(in crate::member) fn refound(
     dir: &DataDir,
     identity: Identity,
 ) -> Result<Identity, OpenError> {
-    let identity = match identity.becomes {
-        None if !options.force_new_cluster => return Ok(identity),
-        None => match begin(options, dir, identity.clone())? {
-            Some(begun) => begun,
-            None => return Ok(identity),
-        },
-        Some(_) => identity,
-    };
+    // A setting that was left in the config file or the environment acts only once. Otherwise each restart would evict the other boards.
+    let is_spent = options.is_force_persistent && identity.is_forced;
+    if identity.becomes.is_some() {
+        convert(options, dir, identity, None)
+    } else if options.force_new_cluster
+        && !is_spent
+        && let Some(begun) = begin(options, dir, identity.clone())?
+    {
+        convert(options, dir, begun, None)
+    } else if identity.is_forced != options.is_force_persistent {
+        // The board must start even if its disk is full.
+        Ok(dir
+            .keep(Identity { is_forced: options.is_force_persistent, ..identity.clone() })
+            .unwrap_or(identity))
+    } else {
+        Ok(identity)
+    }
+}
+
+/// `tokens`: the choice of `solder recover`.
+fn convert(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+    tokens: Option<&[String]>,
+) -> Result<Identity, OpenError> {
     let cluster = identity.becomes.expect("it was begun");
     let (backend, mut store) = open_store(options, dir)?;
     if store.cluster() != cluster {
         let entries = read_log(options, dir, &identity, &store)?;
         apply(&mut store, &*backend, entries)?;
-        store.refound(cluster, identity.member)?;
+        store.refound(cluster, identity.member, if tokens.is_some() { RECOVERY_BUMP } else { 0 })?;
     }
+    let failed = |error: SnapshotError| OpenError(error.to_string());
+    let mut commands = carry_over_tokens(&store, identity.cluster, tokens).map_err(failed)?;
+    if commands.iter().any(|command| matches!(command, Command::Put(_))) {
+        log::warn!(
+            "--force-new-cluster: access tokens stay valid. A recently revoked token may be back: check `solder access list`"
+        );
+    }
+    commands.extend(drop_device_commands(&store).map_err(failed)?);
+    let EntryId { term, index } = store.applied();
+    let entries = commands.iter().zip(index.0 + 1..).map(|(command, index)| Entry {
+        id: EntryId { term, index: Index(index) },
+        payload: Payload::Command { id: ProposalId::default(), data: command.encode() },
+    });
+    apply(&mut store, &*backend, entries.collect())?;
     make_log(options, dir, (cluster, identity.member), &store)?;
     let goes_by_keys = found_ca(dir, &store, identity.member)?;
     log::warn!(
@@ -67,7 +118,22 @@ pub(in crate::member) fn refound(
             "`solder member add`"
         }
     );
-    dir.keep(Identity { cluster, becomes: None, ..identity })
+    dir.keep(Identity { cluster, becomes: None, is_forced: options.is_force_persistent, ..identity })
+}
+
+/// Deletes the commands that no board has acknowledged, so that nothing switches on long after it was asked to. An "off" stays.
+fn drop_device_commands(store: &Store) -> Result<Vec<Command>, SnapshotError> {
+    let rows = snapshot::read_prefix(store, DEVICES.as_bytes())?;
+    let revision =
+        |key: &Bytes| rows.binary_search_by(|row| row.key.cmp(key)).ok().map(|place| rows[place].rev.main);
+    let is_pending = |row: &&RevRecord| {
+        let is_off = Action::parse(&String::from_utf8_lossy(&row.value)) == Ok(Action::Level(Level::OFF));
+        let device = DeviceName::of_key(&row.key).filter(|(_, part)| *part == Part::Set && !is_off);
+        device.is_some_and(|(device, _)| Some(row.rev.main) > revision(&device.key(&Part::Reason)))
+    };
+    let delete =
+        |row: &RevRecord| DeleteRangeRequest { range: KeyRange::single(row.key.clone()), prev_kv: false };
+    Ok(rows.iter().filter(is_pending).map(delete).map(Command::DeleteRange).collect())
 }
 
 /// `None`: this member is alone already.
@@ -100,7 +166,9 @@ fn found_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError>
     }
     let Some(mut tls) = BoardTls::open(&dir.tls_dir()).map_err(OpenError)? else { return Ok(false) };
     if !tls.has_ca_key() {
-        log::warn!("--force-new-cluster: this board does not have the old cluster's CA key: making a new CA");
+        log::warn!(
+            "--force-new-cluster: this board does not have the old cluster's CA key: making a new CA. Browsers and curl must trust it"
+        );
     }
     tls.found_anew().map_err(OpenError)?;
     Ok(true)

@@ -14,7 +14,11 @@ use crate::{
     member::{board::data_dir::tls_dir, engine::accesses::BOARD, threads::access_feed::ACCESSES},
     peer::CaCopy,
     snapshot::{self, Looked, OwnKey, OwnKeys, SnapshotError},
-    types::{AuthState, Bytes, ClusterId, ClusterRow, NodeId, USERS},
+    store::Store,
+    types::{
+        AuthState, Bytes, ClusterId, ClusterRow, Command, DeleteRangeRequest, KeyRange, NodeId, PutRequest,
+        USERS,
+    },
 };
 
 /// Below it are the invitations.
@@ -60,7 +64,7 @@ impl Inherited {
 
     /// Keys that name another cluster than `ours` came with its data and are worth nothing. Nor is it of use which boards have joined
     /// by an invitation: they join anew.
-    fn of(mut keys: OwnKeys, ours: [ClusterId; 2]) -> Inherited {
+    fn of<const N: usize>(mut keys: OwnKeys, ours: [ClusterId; N]) -> Inherited {
         let ours = ours.map(|cluster| cluster.to_string());
         keys.rows.retain(|row| {
             let is_known = [ACCESSES, JOIN].iter().any(|start| row.key.starts_with(start.as_bytes()));
@@ -100,6 +104,28 @@ impl Inherited {
         }
         keys
     }
+}
+
+/// The changes that move the access tokens of cluster `old` to the store's new cluster. Tokens that are not in `kept` are deleted, and so
+/// are all invitations. Applying the changes and calling this again loses nothing.
+pub(super) fn carry_over_tokens(
+    store: &Store,
+    old: ClusterId,
+    kept: Option<&[String]>,
+) -> Result<Vec<Command>, SnapshotError> {
+    let all = OwnKeys::of_store(store)?;
+    let mut inherited = Inherited::of(all.clone(), [old, follows(&store.members()?), store.cluster()]);
+    inherited.keep_accesses(&kept.map_or_else(|| inherited.accesses(), <[_]>::to_vec));
+    let kept = inherited.given_to(store.cluster()).rows;
+    let change =
+        |OwnKey { key, lease, .. }| match kept.iter().find(|row| row.key == key && access(row).is_some()) {
+            Some(row) => {
+                Command::Put(PutRequest { key, value: row.value.clone(), lease, ..PutRequest::default() })
+            }
+            None => Command::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false }),
+        };
+    let is_secret = |row: &OwnKey| access(row).or(name_below(JOIN, row)).is_some();
+    Ok(all.rows.into_iter().filter(is_secret).map(change).collect())
 }
 
 impl Predecessor {

@@ -237,6 +237,7 @@ pub(super) fn founder_as(cluster: ClusterId, member: NodeId, name: String) -> Id
         replaces: None,
         incarnation,
         becomes: None,
+        is_forced: false,
         founded_s: now_s(),
         starts,
     }

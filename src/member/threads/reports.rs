@@ -25,10 +25,10 @@ use super::{
 };
 
 pub(in crate::member) enum Report {
-    /// The log has synced all entries up to this ticket, in this time.
+    /// The log has synced all entries up to this ticket. `took` is `None` if that needed no sync.
     Persisted {
         ticket: Ticket,
-        took: Duration,
+        took: Option<Duration>,
     },
     LogRoom(bool),
     StoreRoom(bool),

@@ -140,9 +140,9 @@ impl<D: Disk> LogThread<D> {
         if let Some(ticket) = self.appends.last().map(|append| append.ticket) {
             let started = Instant::now();
             match self.write() {
-                Ok(()) => {
+                Ok(has_synced) => {
                     let took = started.elapsed();
-                    self.inbox.send(Report::Persisted { ticket, took });
+                    self.inbox.send(Report::Persisted { ticket, took: has_synced.then_some(took) });
                     let entries = self.entries();
                     self.appends = Vec::new();
                     self.mailbox.take_now(jobs);
@@ -178,7 +178,8 @@ impl<D: Disk> LogThread<D> {
         Ok(())
     }
 
-    fn write(&mut self) -> Result<(), WalError> {
+    /// Returns false if there was nothing to write, as when the leader has repeated entries.
+    fn write(&mut self) -> Result<bool, WalError> {
         let mark = self.appends.iter().rev().find_map(|append| append.committed);
         let records: Vec<Record> =
             self.appends.iter().flat_map(records_of).chain(mark.map(Record::Committed)).collect();
@@ -190,7 +191,7 @@ impl<D: Disk> LogThread<D> {
             self.wal.write(&records, &self.members)?;
             self.wal.sync()?;
         }
-        Ok(())
+        Ok(!records.is_empty())
     }
 
     /// On a full disk, what is to be written stays queued until there is room.

@@ -11,6 +11,7 @@ use rustls::ServerConfig;
 
 use crate::{
     peer::{BoardTls, ListenerRequest, ListenerTls},
+    rpc::conditions::HTTPS_NO_CERTIFICATE,
     system::host_name,
     tls::{Clock, Listening},
     types::{Bytes, hex},
@@ -53,7 +54,7 @@ impl Member {
                 Ok(Some(config)) => {
                     use_it(config);
                     used = Some(names);
-                    self.note("https", None);
+                    self.clear(HTTPS_NO_CERTIFICATE);
                 }
                 Ok(None) => {}
                 Err(why) => {
@@ -62,7 +63,12 @@ impl Member {
                         log::warn!("{text}");
                         told = Some(text.clone());
                     }
-                    self.note("https", Some(text));
+                    self.report(
+                        HTTPS_NO_CERTIFICATE.with(
+                            text,
+                            "check that a voter is online, and that this board's disk is not full",
+                        ),
+                    );
                 }
             }
             Timer::after(LOOK_EVERY).await;

@@ -44,6 +44,11 @@ impl Asker {
     /// Asks one board, at its URLs in turn until one answers, each within `timeout` once its name was looked up. Errors: one line for
     /// each URL.
     pub async fn ask(&self, urls: &[Url], timeout: Duration) -> Result<MemberList, String> {
+        self.probe(urls, timeout).await.map(|(_, members)| members)
+    }
+
+    /// Like `ask`, but also returns the board's greeting. It tells where the board's log ends, and whether it has a leader.
+    pub async fn probe(&self, urls: &[Url], timeout: Duration) -> Result<(Greeting, MemberList), String> {
         let mut troubles = Vec::new();
         for url in urls {
             let found = dial::look_up(&self.lookups, url).await;
@@ -66,15 +71,14 @@ impl Asker {
         url: &Url,
         found: io::Result<Vec<SocketAddr>>,
         timeout: Duration,
-    ) -> Result<MemberList, String> {
+    ) -> Result<(Greeting, MemberList), String> {
         let link = |error: io::Error| dial::explain(url, &error);
         let socket = dial::reach(&found.map_err(link)?, timeout).await.map_err(link)?;
         let mut stream = handshake::secure(self.tls.as_ref(), socket, url).await.map_err(link)?;
-        if let Some(why) = greet_as_nobody(&mut stream, Purpose::Ask).await.map_err(link)? {
-            return Err(format!("{url}: {why}"));
-        }
+        let greeting = greet_as_nobody(&mut stream, Purpose::Ask).await.map_err(link)?;
+        let greeting = greeting.map_err(|why| format!("{url}: {why}"))?;
         match read_frame(&mut stream, MEMBER_LIST_BYTES_MAX).await.map_err(link)? {
-            Frame::MemberList(told) => Ok(told),
+            Frame::MemberList(told) => Ok((greeting, told)),
             _ => Err(format!("{url}: its answer cannot be read: it is no list of members")),
         }
     }

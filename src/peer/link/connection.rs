@@ -32,6 +32,7 @@ pub(in crate::peer) struct Connection {
     pub(in crate::peer) frame_bytes_max: u32,
     /// `Memory::relays` of the other side.
     pub(super) relays: bool,
+    pub(super) reports_conditions: bool,
     /// The other side has sent a ping since the last beat.
     pub(in crate::peer) was_pinged: Cell<bool>,
     /// Raised when there is something to write.
@@ -64,6 +65,7 @@ impl Connection {
             start: theirs.start,
             frame_bytes_max: theirs.frame_bytes_max,
             relays: theirs.memory.relays,
+            reports_conditions: theirs.reports_conditions,
             was_pinged: Cell::new(false),
             work: Signal::new(),
             ending: Signal::new(),

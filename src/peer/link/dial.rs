@@ -27,10 +27,11 @@ use crate::peer::{
     tls::{
         Stream,
         stream::{self, tune},
+        verifier::is_distrust,
     },
 };
 
-use super::{Greetings, Peer, Shared, lane::Lane, read_greeting, session, write_greeting};
+use super::{Greetings, Peer, PeerEvent, Shared, lane::Lane, read_greeting, session, write_greeting};
 
 /// Why an attempt failed.
 pub(in crate::peer) enum Trouble {
@@ -42,6 +43,8 @@ pub(in crate::peer) enum Trouble {
     WrongKey,
     /// The same, but another member is known by the key that was shown.
     Other(NodeId),
+    /// The member was recovered, and now belongs to another cluster.
+    Left,
     Refused {
         reason: Refusal,
         text: String,
@@ -70,6 +73,7 @@ impl Trouble {
                  board"
             ),
             Trouble::Other(id) => format!("{url} belongs to member {id}"),
+            Trouble::Left => format!("{url}: this member was recovered, and now belongs to another cluster"),
             Trouble::Refused { text, .. } => text.clone(),
         }
     }
@@ -195,8 +199,10 @@ fn failed(shared: &Shared, peer: &Peer, lane: &Lane, url: &Url, trouble: &Troubl
         log::warn!("{text}");
         *said = text;
     }
-    if let Trouble::Refused { reason, .. } = trouble {
-        shared.refused_by(peer.id, *reason);
+    match trouble {
+        Trouble::Refused { reason, .. } => shared.refused_by(peer.id, *reason),
+        Trouble::Left => shared.inbox.push(PeerEvent::Left(peer.id), 0),
+        _ => {}
     }
 }
 
@@ -221,7 +227,13 @@ async fn greet(
     addresses: &[SocketAddr],
 ) -> Result<(Stream, Greetings), Trouble> {
     let socket = reach(addresses, shared.limits.silence_timeout).await?;
-    let mut stream = shared.connect(socket, url).await?;
+    let mut stream = match shared.connect(socket, url).await {
+        Err(error) if is_distrust(&error) && peer.has_key() => {
+            let has_left = Box::pin(has_new_ca(shared, peer, purpose, addresses)).await.unwrap_or(false);
+            return Err(if has_left { Trouble::Left } else { error.into() });
+        }
+        stream => stream?,
+    };
     if !shared.is_key_of(peer.id, &stream) {
         let other = shared.member_with(stream.shown());
         stream::leave(stream).await;
@@ -231,12 +243,30 @@ async fn greet(
     write_greeting(&mut stream, &mine).await?;
     let theirs = read_greeting(&mut stream).await?;
     match greeting_check::of_called(&mine, &theirs) {
+        _ if greeting_check::is_split(&mine, &theirs) => Err(Trouble::Left),
         None if !peer.is_incarnation(theirs.incarnation) => Err(Trouble::Wiped),
         // The peer has seen from the greeting why it does not know this board.
         Some(Refusal::NotMember) if greeting_check::is_disowned(&theirs, &mine) => Err(Trouble::Wiped),
         None => Ok((stream, Greetings { mine, theirs })),
         Some(reason) => Err(Trouble::Refused { reason, text: reason.explain(&mine, &theirs) }),
     }
+}
+
+/// A board that was recovered without the CA key has a new CA, but still its own key. The greetings let both sides report the split.
+async fn has_new_ca(
+    shared: &Shared,
+    peer: &Peer,
+    purpose: Purpose,
+    addresses: &[SocketAddr],
+) -> io::Result<bool> {
+    let mut stream =
+        shared.connect_unverified(reach(addresses, shared.limits.silence_timeout).await?).await?;
+    if !peer.is_key(stream.shown()) {
+        return Ok(false);
+    }
+    let mine = shared.greeting(peer.id, purpose, None);
+    write_greeting(&mut stream, &mine).await?;
+    Ok(greeting_check::is_split(&mine, &read_greeting(&mut stream).await?))
 }
 
 /// Connects to the first address that answers.

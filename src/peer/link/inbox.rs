@@ -36,6 +36,13 @@ pub enum PeerEvent {
         /// The caller knows a leader, so a majority of the members that it knows is at work.
         is_led: bool,
     },
+    /// A member now belongs to another cluster, because it was recovered. Sent at each attempt to connect to it.
+    Left(NodeId),
+    /// A board of the cluster that this one was recovered from has tried to connect.
+    FormerPeer {
+        address: std::net::IpAddr,
+        has_leader: bool,
+    },
 }
 
 /// See the module.

@@ -28,7 +28,8 @@ impl PeerListener {
     }
 
     fn with(url: &Url, listen: fn(SocketAddr) -> io::Result<TcpListener>) -> Result<PeerListener, String> {
-        let bound = bind(url, listen).map_err(|error| explain(url, &error))?;
+        let bound = bind(url, listen)
+            .map_err(|error| system::explain_bind_error(url, "--listen-peer-urls", &error))?;
         if !url.is_tls && !url.is_loopback() {
             log::warn!(
                 "peers are listened to at {url} without TLS: any machine that reaches it can read and change everything; use \
@@ -51,18 +52,4 @@ fn bind(url: &Url, listen: fn(SocketAddr) -> io::Result<TcpListener>) -> io::Res
     let socket = listen(address)?;
     let address = socket.local_addr()?;
     Ok(PeerListener { socket: Async::new(socket)?, is_tls: url.is_tls, address })
-}
-
-fn explain(url: &Url, error: &io::Error) -> String {
-    let advice = match error.kind() {
-        io::ErrorKind::AddrInUse => {
-            "another program listens there: stop it, or choose another port with --listen-peer-urls"
-        }
-        io::ErrorKind::AddrNotAvailable => "this board has no such address: see `ip address`",
-        io::ErrorKind::PermissionDenied => {
-            "ports below 1024 need rights: choose another with --listen-peer-urls"
-        }
-        _ => return format!("cannot listen on {url}: {error}"),
-    };
-    format!("cannot listen on {url}: {advice}")
 }

@@ -62,6 +62,7 @@ impl Trouble {
             Trouble::Wiped => "the board there has other data than this member had".to_owned(),
             Trouble::WrongKey => "another board answers there".to_owned(),
             Trouble::Other(id) => format!("member {id} answers there"),
+            Trouble::Left => "it belongs to another cluster now".to_owned(),
             Trouble::Refused { text, .. } => text.clone(),
         }
     }

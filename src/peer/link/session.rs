@@ -19,7 +19,7 @@ use futures_lite::{
 
 use crate::{
     raft::{Envelope, Memory, Message},
-    replica::PeerMessage,
+    replica::{PeerMessage, Question, Reply},
 };
 
 use crate::peer::{
@@ -223,6 +223,15 @@ impl Session<'_> {
             if !self.connection.relays
                 && matches!(message, PeerMessage::Raft(Envelope { message: Message::Relay(_), .. }))
             {
+                continue;
+            }
+            // An older version would close the connection. The asker is told immediately that no response will come.
+            if !self.connection.reports_conditions
+                && let PeerMessage::Question { from, to, number, question: Question::Conditions { .. } } =
+                    message
+            {
+                let reply = PeerMessage::Reply { from: to, to: from, number, reply: Reply::NotLeading };
+                self.shared.inbox.push(PeerEvent::Received(reply), 0);
                 continue;
             }
             messages += u64::from(self.put(&Frame::Message(message), out));

@@ -28,7 +28,7 @@ use crate::peer::{
         VERSIONS, WARN_EVERY,
         greeting_check::{self, Known},
     },
-    tls::{Handshaker, Shown, Stream, handshake, stream::send},
+    tls::{Handshaker, Shown, Stream, handshake, stream::send, verifier},
 };
 
 use super::{
@@ -133,6 +133,7 @@ impl Shared {
             incarnation: self.incarnation,
             known_as: peer.as_ref().map_or(0, |peer| peer.incarnation.get()),
             is_led: self.is_led.get(),
+            reports_conditions: true,
             start: self.start,
             memory: self.memory_of(to),
         }
@@ -298,6 +299,12 @@ impl Shared {
         Ok(Stream::Tls(Box::new(tls.accept(socket).await?)))
     }
 
+    /// Connects without a certificate, and accepts any CA. The caller must check the key.
+    pub(super) async fn connect_unverified(&self, socket: Async<TcpStream>) -> io::Result<Stream> {
+        let tls = self.tls.borrow().clone().ok_or_else(handshake::no_tls)?;
+        Ok(Stream::Tls(Box::new(tls.thread.connect(socket, verifier::of_newcomer(None).into()).await?)))
+    }
+
     pub(in crate::peer) async fn connect(&self, socket: Async<TcpStream>, url: &Url) -> io::Result<Stream> {
         let tls = self.tls.borrow().clone();
         handshake::secure(tls.as_deref(), socket, url).await
@@ -342,11 +349,11 @@ pub(in crate::peer) async fn write_frame(
     send(stream, &bytes).await
 }
 
-/// Greets as a board that is no member. Returns why the other side refuses, if it does.
+/// Greets as a board that is no member. Returns the other side's greeting, or why it refuses.
 pub(in crate::peer) async fn greet_as_nobody(
     stream: &mut Stream,
     purpose: Purpose,
-) -> io::Result<Option<String>> {
+) -> io::Result<Result<Greeting, String>> {
     let mine = nobody(purpose, MEMBER_LIST_BYTES_MAX);
     write_greeting(stream, &mine).await?;
     let theirs = read_greeting(stream).await.map_err(|error| match error.kind() {
@@ -356,7 +363,7 @@ pub(in crate::peer) async fn greet_as_nobody(
         _ => error,
     })?;
     let refusal = greeting_check::of_asking(&mine, &theirs);
-    Ok(refusal.map(|reason| reason.explain(&mine, &theirs)))
+    Ok(refusal.map_or(Ok(theirs), |reason| Err(reason.explain(&mine, &theirs))))
 }
 
 /// The greeting of a board that is no member.
@@ -373,6 +380,7 @@ pub(in crate::peer) fn nobody(purpose: Purpose, frame_bytes_max: u32) -> Greetin
         incarnation: 0,
         known_as: 0,
         is_led: false,
+        reports_conditions: true,
         start: Start::NONE,
         memory: Memory::NONE,
     }

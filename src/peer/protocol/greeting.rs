@@ -23,7 +23,7 @@
 //! last              the last entry of the sender's log: its term and index
 //! flags             1: as far as the sender knows, the receiver is one of just two voters; 2: the sender's own storage went back in
 //!                   time, so it does not vote; 4: the sender knows the messages by which learners get sources;
-//!                   8: the entry at `index` is from `term`
+//!                   8: the entry at `index` is from `term`; 16: the sender knows `Question::Conditions`
 //! last_candidacy    the highest term in which the sender may have been a candidate
 //!
 //! member 1 of cluster 5, at its third start, to member 2, which it knows as 7 and whose second start it remembers, with log 40 in
@@ -82,6 +82,7 @@ pub struct Greeting {
     pub incarnation: u64,
     pub known_as: u64,
     pub is_led: bool,
+    pub reports_conditions: bool,
     /// The sender's current start.
     pub start: Start,
     /// What the sender remembers of the receiver, and says of itself.
@@ -319,7 +320,8 @@ impl Greeting {
         bytes[125] = u8::from(is_of_two)
             | u8::from(is_old) << 1
             | u8::from(relays) << 2
-            | u8::from(is_entry_of_term) << 3;
+            | u8::from(is_entry_of_term) << 3
+            | u8::from(self.reports_conditions) << 4;
         bytes[126..134].copy_from_slice(&last_candidacy.0.to_le_bytes());
         let sum = crc32fast::hash(&bytes[..134]);
         bytes[134..].copy_from_slice(&sum.to_le_bytes());
@@ -377,6 +379,7 @@ impl Greeting {
             incarnation: number(&fields[44..52]),
             known_as: fields.get(52..60).map_or(0, number),
             is_led: fields.get(60).is_some_and(|is_led| *is_led != 0),
+            reports_conditions: flags & 16 != 0,
             start: start(61),
             memory: Memory {
                 start: start(77),
@@ -419,6 +422,7 @@ mod tests {
         incarnation: 9,
         known_as: 7,
         is_led: true,
+        reports_conditions: false,
         start: Start { number: 3, mark: 0x33 },
         memory: Memory {
             start: Start { number: 2, mark: 0x22 },

@@ -53,6 +53,12 @@ pub(in crate::peer) fn is_disowned(mine: &Greeting, theirs: &Greeting) -> bool {
     is_of_us && theirs.known_as != 0 && theirs.known_as != mine.incarnation
 }
 
+/// Tells whether the two boards were in one cluster, until one of them was recovered. Recovery keeps the member ID and the incarnation.
+pub(in crate::peer) fn is_split(caller: &Greeting, called: &Greeting) -> bool {
+    let is_same_data = caller.known_as != 0 && caller.known_as == called.incarnation;
+    caller.cluster != called.cluster && caller.to == called.from && is_same_data
+}
+
 /// Checks the answer of the called member.
 pub(in crate::peer) fn of_called(mine: &Greeting, theirs: &Greeting) -> Option<Refusal> {
     match () {
@@ -96,6 +102,7 @@ mod tests {
         incarnation: 6,
         known_as: 0,
         is_led: false,
+        reports_conditions: false,
         start: Start::NONE,
         memory: Memory::NONE,
     };

@@ -95,7 +95,7 @@ impl Thread {
 
 /// See the module.
 pub(in crate::peer) struct Handshaker {
-    thread: Thread,
+    pub(in crate::peer) thread: Thread,
     credentials: Arc<Mutex<Credentials>>,
     /// The folder of the board's identity, if it uses one.
     pub(in crate::peer) board: Option<PathBuf>,

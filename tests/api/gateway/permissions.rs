@@ -81,6 +81,7 @@ const CALLS: &[(&str, &str, &str)] = &[
     ("/v3/cluster/access/revoke", r#"{"name":"no"}"#, "F"),
     ("/v3/cluster/access/own", "{}", "F"),
     ("/v3/cluster/roles", "{}", "FRPQ"),
+    ("/v3/maintenance/conditions", "{}", "FRPQ"),
     ("/v3/maintenance/alarm", r#"{"action":"GET"}"#, "FRPQ"),
     ("/v3/maintenance/alarm", r#"{"action":"DEACTIVATE","alarm":"NOSPACE"}"#, "F"),
     ("/v3/maintenance/status", "{}", "FRPQ"),

@@ -71,6 +71,7 @@ const CALLS: &[(&str, &str, &str)] = &[
     ("/v3/cluster/access/revoke", r#"{"name":"no"}"#, "R"),
     ("/v3/cluster/access/own", "{}", "R"),
     ("/v3/cluster/roles", "{}", "AR"),
+    ("/v3/maintenance/conditions", "{}", "AR"),
     ("/v3/maintenance/alarm", "{}", "AR"),
     ("/v3/maintenance/alarm", r#"{"action":"DEACTIVATE","alarm":"NOSPACE"}"#, "R"),
     ("/v3/maintenance/status", "{}", "AR"),

@@ -5,11 +5,12 @@ use std::{fs, net::TcpStream, os::unix::fs::symlink, path::Path, process::Comman
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-use super::{post, refusal, until};
+use super::{get, post, refusal, until};
 use crate::support::{
     cluster::{Cluster, id},
     disk::SmallDisk,
-    server::skip_on_etcd,
+    http::Connection,
+    server::{free_address, skip_on_etcd},
 };
 
 const MIB: u64 = 1 << 20;
@@ -18,7 +19,7 @@ const MIB: u64 = 1 << 20;
 const SPARE: u64 = MIB;
 
 /// Moves the data of a stopped member to another disk.
-fn move_to(cluster: &Cluster, place: usize, disk: &Path) {
+pub(super) fn move_to(cluster: &Cluster, place: usize, disk: &Path) {
     let (data, there) = (cluster.data_dir(place), disk.join("data"));
     let copied = Command::new("cp").arg("-a").args([&data, &there]).status().expect("cp runs");
     assert!(copied.success(), "{copied}");
@@ -51,7 +52,7 @@ fn put(cluster: &Cluster, place: usize) -> (u16, Value) {
 }
 
 /// Restarts a member on a disk that has no room for more than its database has now.
-fn fill(cluster: &mut Cluster, place: usize, disk: &SmallDisk) {
+pub(super) fn fill(cluster: &mut Cluster, place: usize, disk: &SmallDisk) {
     cluster.kill(place);
     take_headroom(cluster, place);
     disk.fill(SPARE);
@@ -209,4 +210,91 @@ fn a_member_without_space_for_the_store_reports_it_and_continues_later() {
     let last = r#"{"key":"azE5OQ==","serializable":true,"count_only":true}"#;
     until("it is filled", || post(cluster.address(learner), "/v3/kv/range", last).1["count"] == "1");
     assert!(!notes(&cluster, learner).contains("has no room for the cluster's store"));
+}
+
+/// Three members. Member 0 leads, and member 2 has its data on `disk`.
+fn with_small_disk(disk: &SmallDisk, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::of(3);
+    cluster.lead(0);
+    cluster.stop(2);
+    move_to(&cluster, 2, disk.path());
+    cluster.configure(2, &[0, 1, 2], flags);
+    start(&mut cluster, 2);
+    cluster.wait_until_serving(2);
+    cluster
+}
+
+/// Fills the disk while the member runs.
+fn fill_while_running(cluster: &Cluster, disk: &SmallDisk) {
+    disk.fill(0);
+    let value = "v".repeat(200_000);
+    until("it is spared", || {
+        cluster.put(0, "large", &value);
+        notes(cluster, 0).contains("the others go on without it")
+    });
+}
+
+#[test]
+fn a_spared_member_acts_like_one_that_is_cut_off() {
+    if skip_on_etcd() {
+        return;
+    }
+    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
+    let config = tempfile::NamedTempFile::new().expect("a temporary file");
+    let heater = "gpio = 'simulated'\n[devices.heater]\nline = 'GPIO17'\ndirection = 'output'\nfailsafe = 'off'\nfailsafe-after = '2s'\n";
+    fs::write(config.path(), heater).expect("space");
+    let cluster = with_small_disk(&disk, &[&format!("--config-file={}", config.path().display())]);
+    let heater = || get(cluster.address(2), "/devices/m2/heater").1["state"].clone();
+    until("the heater is on", || {
+        cluster.put(0, "devices/m2/heater/set", "on");
+        heater() == "on"
+    });
+    cluster.put(0, "services/web/old", &free_address().to_string());
+    let mut watch = Connection::open(cluster.address(2)).expect("it serves");
+    watch.request(
+        "POST",
+        "/v3/watch",
+        &["Grpc-Metadata-hasleader: true"],
+        br#"{"create_request":{"key":"YQ=="}}"#,
+    );
+    assert_eq!(watch.head().0, 200);
+    assert_eq!(watch.message()["result"]["created"], true);
+
+    fill_while_running(&cluster, &disk);
+    until("the failsafe has acted", || heater() == "off");
+    assert!(watch.message().to_string().contains("no leader"));
+    let (status, ready) = get(cluster.address(2), "/readyz");
+    assert!(status == 503 && ready.to_string().contains("is full"), "{ready}");
+    assert_eq!(get(cluster.address(2), "/services/web").1["old"]["healthy"], false);
+
+    disk.free();
+    until("it is current again", || get(cluster.address(2), "/readyz").0 == 200);
+}
+
+/// The spared member misses this much, and is then needed for the quorum.
+fn delete_when_needed(missed_mb: usize) {
+    if skip_on_etcd() {
+        return;
+    }
+    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
+    let mut cluster = with_small_disk(&disk, &[]);
+    fill_while_running(&cluster, &disk);
+    (0..2 * missed_mb).for_each(|number| cluster.put(0, &format!("k{number}"), &"v".repeat(500_000)));
+    cluster.kill(1);
+    until("the alarm is reported", || alarms(&cluster, 0) == [("NOSPACE".to_owned(), cluster.id(2))]);
+    assert!(refused(&cluster, 0).contains("(m2)"));
+    let deleted = post(cluster.address(0), "/v3/kv/deleterange", r#"{"key":"azA="}"#);
+    assert_eq!(deleted.0, if missed_mb < 8 { 200 } else { 429 }, "{}", deleted.1);
+    disk.free();
+    until("writes resume", || put(&cluster, 0).0 == 200);
+}
+
+#[test]
+fn deletes_continue_when_a_spared_member_is_needed() {
+    delete_when_needed(2);
+}
+
+#[test]
+fn writes_fail_with_the_cause_when_a_needed_member_has_no_space_for_the_store() {
+    delete_when_needed(30);
 }

@@ -6,6 +6,7 @@
 mod autopilot;
 mod changes;
 pub(crate) mod commands;
+mod conditions;
 mod corruption;
 mod followers;
 mod full_disks;

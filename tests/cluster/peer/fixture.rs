@@ -113,6 +113,8 @@ impl Board {
                 PeerEvent::Lost(id) => self.lost.borrow_mut().push(id),
                 PeerEvent::Refused { by, reason } => self.refusals.borrow_mut().push((by, reason)),
                 PeerEvent::Disowned { by, is_led } => self.disowned.borrow_mut().push((by, is_led)),
+                // `members::conditions` tests these with whole servers.
+                PeerEvent::Left(_) | PeerEvent::FormerPeer { .. } => {}
             }
         }
     }

@@ -36,6 +36,7 @@ pub(crate) fn greeting(from: u64, to: u64) -> Greeting {
         incarnation: from,
         known_as: 0,
         is_led: false,
+        reports_conditions: false,
         start: Start::NONE,
         memory: Memory::NONE,
     }

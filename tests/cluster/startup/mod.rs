@@ -307,7 +307,7 @@ fn a_lost_majority() {
     boards.launch("b", &all, &["--force-new-cluster"]);
     boards.launch("a", &all, &[]);
     assert_eq!(boards.value("b", "alone").as_deref(), Some("1"));
-    until("refused", || boards.log("a").contains("belongs to cluster"));
+    until("refused", || boards.log("a").contains("this cluster was replaced"));
     assert!(boards.client("a").put(b"k", b"old").is_err(), "it has no majority");
     boards.kill("a");
     boards.wipe("a");

@@ -79,6 +79,7 @@ fn greetings() -> Vec<(&'static str, Greeting)> {
         incarnation: 9,
         known_as: 7,
         is_led: true,
+        reports_conditions: false,
         start: Start::NONE,
         memory: Memory::NONE,
     };

@@ -325,6 +325,9 @@ impl World {
         self.report.cards_full += full as u64;
         let now = self.now;
         for (place, id) in boards.into_iter().enumerate() {
+            if place >= full && self.board(id).full_since.is_some() {
+                self.last_freed = now;
+            }
             let board = self.board(id);
             board.database.set_full(place < full);
             board.full_since = (place < full).then(|| board.full_since.unwrap_or(now));

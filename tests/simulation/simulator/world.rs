@@ -203,6 +203,8 @@ pub(super) struct World {
     pub(super) safety: Safety,
     pub(super) last_write: Micros,
     pub(super) last_elected: Micros,
+    /// When a full card last got free space.
+    pub(super) last_freed: Micros,
     pub(super) report: Report,
 }
 
@@ -300,6 +302,7 @@ impl World {
             safety: Safety::default(),
             last_write: 0,
             last_elected: 0,
+            last_freed: 0,
             report: Report::default(),
             knobs,
         };

@@ -8,7 +8,6 @@ use solder::{
     member::{self, Member, Options},
     store::{self, Fault},
     types::{AlarmAction, AlarmKind, AlarmRequest, Command, DeleteRangeRequest, Error, KeyRange, Revision},
-    wal,
 };
 
 use super::fixture::{get, options, put, run_to_end, with, with_opened};

@@ -3,6 +3,7 @@
 import { accesses, addBoard } from "./access.js";
 import { arrange, icon, keeper, lead, make, openWindow, sentence, there } from "./dom.js";
 import { allBoards, house, majority } from "./house.js";
+import { pages } from "./onward.js";
 import { filter } from "./search.js";
 import { get, hello, post } from "./server.js";
 import { capital, inWords, list, when } from "./words.js";
@@ -45,7 +46,11 @@ function boardNews() {
     return [missing, `The boards decide together, so ${inWords(needed)} of ${inWords(voters)} must be on. Nothing is lost: all goes on by itself once ${spare === -1 ? "one is" : "they are"} back.`];
   }
   if (!spare && good < voters) return ["No more board may fail", `${must} Just as many are.`];
-  if (!spare) return ["No board may fail yet", voters === 2 && count === 2 ? "Both have a copy of everything. With a third board, the house goes on when one of them fails." : `${must} A new board counts once it has a copy of everything.`];
+  if (!spare && count === 2) {
+    const essential = allBoards().filter(({ role }) => role !== "learner").map(({ name }) => name);
+    return [`Writes stop if ${essential.join(" or ")} fails`, "Both boards have a copy of everything. Add a third one for failover. Any always-on machine can be the third voter."];
+  }
+  if (!spare) return ["No board may fail yet", `${must} A board counts only while it has a copy of everything.`];
   return [`${capital(inWords(spare))} ${good < voters ? "more " : ""}${spare === 1 ? "board" : "boards"} may fail`, `${must} Each has a copy of everything.`];
 }
 
@@ -69,6 +74,9 @@ function boardWindow(board) {
 
 const STATES = { good: "On", warning: "Needs attention", away: "Off, or not in the network", awaited: "No answer yet" };
 
+/** The problem, then the fix. */
+const explain = ({ details, fix }) => sentence(`${capital(details)}.${fix && ` ${capital(fix)}.`}`);
+
 function boardRow(board) {
   const isGood = board.state !== "away";
   const waiting = [...house.devices.values()].filter((device) => device.board === board.name && device.wanted && device.wanted.waits);
@@ -76,10 +84,13 @@ function boardRow(board) {
   const state = there([STATES[board.state], ...tags]).join(" · ");
   const then = waiting.length > 0 && `, and then ${list(waiting.map(({ name, wanted }) => `${name} goes ${wanted.level}`))}`;
   const advice = make("p", { class: "todo" }, "Is it plugged in, and in the same network? It catches up by itself", then, ".");
-  const notes = (board.notes || []).map((note) => make("p", { class: "todo" }, ...sentence(capital(note))));
+  const notes = board.conditions.filter(({ code }) => code !== "board-offline").map((condition) => make("p", { class: "todo" }, ...explain(condition)));
+  // Browsers keep a cookie and a certificate exception for each address, so this must happen before the board of this page fails.
+  const other = isGood && pages.find((page) => page.board === board.name);
+  const pair = other && make("p", { class: "todo buttons" }, make("a", { class: "button", href: other.url, target: "_blank" }, `Use this device on ${board.name} too`));
   const brief = make("span", { class: "since" }, isGood ? capital(board.card || (board.written ? `wrote ${board.written}` : "")) : "");
   const open = make("button", { class: "words who", "data-id": board.id, "aria-haspopup": "dialog", onclick: () => boardWindow(board) }, make("span", { class: "name" }, capital(board.name)), make("span", { class: "since" }, state), brief);
-  return make("li", { class: "board", "data-state": board.state }, open, ...notes, !isGood && advice);
+  return make("li", { class: "board", "data-state": board.state }, open, ...notes, pair, !isGood && advice);
 }
 
 const DEMO_KEY = [..."demo/cut-off"].map((letter) => letter.charCodeAt(0).toString(16)).join("");
@@ -122,15 +133,15 @@ export const boards = {
     const canAdd = typeof cut !== "string" && !house.lostAt && !hello.limits.readOnly && !hello.limits.prefix;
     const news = [boardNews(), majority(), house.lostAt, canAdd, all.length];
     const top = this.keep("lead", news, () => lead(...boardNews(), ...there([seats(), canAdd && add()])));
-    const troubles = house.troubles.map(({ host, why }) => `On ${host}: ${why}`);
-    const notes = [...house.cluster.notes, ...troubles].map((note, place) => this.keep(`note ${place}`, note, () => make("p", { class: "note" }, ...sentence(capital(note)))));
+    const troubles = house.troubles.map(({ host, why }) => ({ details: `on ${host}: ${why}`, fix: "" }));
+    const notes = [...house.cluster.conditions, ...troubles].map((note, place) => this.keep(`note ${place}`, note, () => make("p", { class: "note" }, ...explain(note))));
     arrange(this.lead, there([top, ...notes, typeof cut === "string" && this.keep("demo", [cut, all.map(({ name }) => name)], demo)]));
     const matches = this.filter.matcher();
     const found = all.filter(({ name }) => matches(name));
     this.filter.tell(found.length, all.length > BOARDS_OPEN_MAX ? all.length : 0);
     const order = [...found].sort((one, other) => worst(one) - worst(other));
     const waiting = (board) => [...house.devices.values()].filter((device) => device.board === board.name && device.wanted).length;
-    arrange(this.list, order.map((board) => this.keep(board.id, [board, waiting(board)], () => boardRow(board))));
+    arrange(this.list, order.map((board) => this.keep(board.id, [board, waiting(board), pages], () => boardRow(board))));
     this.more.draw();
   },
 };

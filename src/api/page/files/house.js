@@ -6,13 +6,15 @@ import { capital } from "./words.js";
 export const house = {
   /** By their ids. */
   boards: new Map(),
-  cluster: { notes: [], hasLeader: true },
+  cluster: { conditions: [], hasLeader: true },
   /** By `board/name`. */
   devices: new Map(),
   /** The simulated lines of each board. */
   lines: new Map(),
   /** By service, then by board. */
   services: new Map(),
+  /** The services of offline boards. Their keys expire, so `services` may not have them. */
+  offline: [],
   /** Files and mirrors that fail, each with its host and its reason. */
   troubles: [],
   /** Since when the board of this page does not answer. */
@@ -55,6 +57,10 @@ const HEARD = {
       else boards.delete(board);
       if (!boards.size) house.services.delete(service);
     }
+  },
+
+  offline(all) {
+    house.offline = all;
   },
 
   troubles(all) {
@@ -126,8 +132,17 @@ export const isOld = (device) => Boolean(house.lostAt) || device.health === "awa
 export function majority() {
   const voters = allBoards().filter(({ role }) => role !== "learner");
   const there = voters.filter((board) => !isAwayBoard(board)).length;
+  const current = voters.filter((board) => !isAwayBoard(board) && !board.isStale).length;
   const needed = Math.floor(voters.length / 2) + 1;
-  return { voters: voters.length, there, needed, spare: there - needed };
+  // A stale board still votes, but it cannot stand in for a board that fails.
+  return { voters: voters.length, there, needed, spare: there < needed ? there - needed : Math.max(current - needed, 0) };
+}
+
+/** By service, then by board. Includes the services of offline boards. */
+export function allServices() {
+  const all = new Map(house.services);
+  for (const { service, board, instance } of house.offline) all.set(service, new Map([[board, instance], ...(all.get(service) || [])]));
+  return all;
 }
 
 /** Is a service of any use? It is, if it answers on one board. */

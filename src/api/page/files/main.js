@@ -4,7 +4,7 @@ import { boards } from "./boards.js";
 import { onChange } from "./device.js";
 import { icon, make, sentence, set, there } from "./dom.js";
 import { home } from "./home.js";
-import { allBoards, house, isUp, learn, majority } from "./house.js";
+import { allBoards, allServices, house, isUp, learn, majority } from "./house.js";
 import { keys } from "./keys.js";
 import { find, pages, prepare } from "./onward.js";
 import { onArrival } from "./past.js";
@@ -49,8 +49,9 @@ function statusParts() {
   if (spare < 0 || !house.cluster.hasLeader) parts.push(["bad", away.length ? `${away.length} of ${all.length} boards are off` : "The boards find no majority", "boards"]);
   const failed = [...house.devices.values()].filter(({ health }) => health === "failed").map(({ name }) => name);
   if (failed.length) parts.push(["bad", `${failed.length > 3 ? `${failed.length} devices` : list(failed)} failed`, "home"]);
-  const down = [...house.services.values()].filter((instances) => !isUp(instances)).length;
+  const down = [...allServices().values()].filter((instances) => !isUp(instances)).length;
   if (down && spare >= 0) parts.push(["bad", `${down} service${down === 1 ? "" : "s"} down`, "services"]);
+  if (house.cluster.conditions.some(({ code }) => code === "cluster-split")) parts.push(["bad", "The cluster is split", "boards"]);
   const tasks = house.troubles.length;
   if (tasks) parts.push(["bad", `${tasks} task${tasks === 1 ? "" : "s"} failed`, "boards"]);
   const more = spare > 0 ? `${inWords(spare)} more may fail` : "no more may fail";
@@ -82,6 +83,8 @@ function news() {
   const all = allBoards();
   const { spare } = majority();
   if (all.length < 2 || spare >= 0) return null;
+  const replaced = house.cluster.conditions.find(({ code }) => code === "cluster-replaced");
+  if (replaced) return alarm("This board’s cluster was replaced", `${capital(replaced.fix.replaceAll("`", ""))}.`);
   const away = all.filter(({ state }) => state === "away").map(({ name }) => capital(name));
   const missing = -spare === away.length ? list(away) : `${inWords(-spare)} of them: ${away.slice(0, -1).join(", ")} or ${away[away.length - 1]}`;
   return alarm(`${away.length} of ${all.length} boards are off. ${capital(hello.board)}’s lamps still work`, `Switch on ${missing}, and the whole house works again. Nothing is lost.`);
@@ -162,7 +165,7 @@ function hear(name, data) {
   // The last of what a new page gets.
   isReady = isReady || name === "boards";
   learn(name, data);
-  if (isReady && hello.limits.access) prepare(allBoards());
+  if (isReady && hello.limits.access) prepare(allBoards()).then(drawSoon);
   drawSoon();
 }
 

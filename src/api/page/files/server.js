@@ -101,7 +101,7 @@ function connect() {
   source = stream;
   heard = Date.now();
   const join = { devices: joiner(), services: joiner() };
-  const names = ["hello", "boards", "devices", "services", "keys", "denied", "trouble", "troubles", "alive"];
+  const names = ["hello", "boards", "devices", "services", "keys", "denied", "trouble", "troubles", "offline", "alive"];
   for (const name of names) {
     stream.addEventListener(name, (event) => {
       heard = Date.now();

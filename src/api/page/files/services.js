@@ -1,7 +1,7 @@
 // Services: what answers, where, and what is wrong with the others.
 
 import { arrange, byText, keeper, lead, make, there } from "./dom.js";
-import { house, isAway, isUp } from "./house.js";
+import { allServices, house, isAway, isUp } from "./house.js";
 import { filter } from "./search.js";
 import { capital, inWords, list, when } from "./words.js";
 
@@ -48,7 +48,7 @@ export const services = {
   },
 
   draw() {
-    const all = [...house.services].map(([name, instances]) => [name, [...instances].sort(byText(([board]) => board))]);
+    const all = [...allServices()].map(([name, instances]) => [name, [...instances].sort(byText(([board]) => board))]);
     const why = house.denied.services;
     const matches = this.filter.matcher();
     const found = all.filter(([name, instances]) => matches([name, ...instances.flatMap(([board, { tags }]) => [board, ...tags])].join(" ")));

@@ -8,7 +8,13 @@
 //!
 //! An alarm takes effect only once it is in the log, so all members refuse the same writes.
 
-use crate::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId};
+use crate::{
+    rpc::{
+        Condition,
+        conditions::{ALARM_CORRUPT, ALARM_NOSPACE},
+    },
+    types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId},
+};
 
 use super::Core;
 use crate::member::threads::reports::AppliedReport;
@@ -92,36 +98,38 @@ impl Core {
         }
     }
 
-    /// One note for each alarm, with what to do about it. A member that is alone gives none: etcd's own field `errors` is
-    /// enough there.
-    pub(super) fn alarm_notes(&self) -> impl Iterator<Item = String> {
-        let has_others = self.has_others();
-        self.alarms.iter().filter(move |_| has_others).map(|alarm| self.explain(*alarm))
+    /// Includes the alarms that the leader cannot commit, because the full disks block all writes.
+    pub(in crate::member) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
+        let node = self.replica.node();
+        let blocking = node.overfilled().into_iter().filter(|_| node.is_blocked_by_full_disk());
+        let blocking =
+            blocking.map(|id| (id, AlarmKind::NoSpace)).filter(|alarm| !self.alarms.contains(alarm));
+        self.alarms.iter().copied().chain(blocking).collect()
     }
 
-    pub(super) fn explain(&self, (member, kind): (NodeId, AlarmKind)) -> String {
-        let (who, kind_name) = (self.who(member), name(kind));
-        let alarm = format!("alarm {kind_name} of {who}");
-        match kind {
-            AlarmKind::NoSpace => format!(
-                "{alarm}: puts are refused by all members. Where its disk is full, free some space: then it is lifted by itself. \
-                 Where its store has reached its quota: `solder compaction REVISION`, `solder defrag`, `solder alarm disarm`.{}",
-                if self.has_others() {
-                    format!(" Or `solder member remove {member}`, which lifts it too")
-                } else {
-                    String::new()
-                }
+    pub(super) fn explain(&self, (member, kind): (NodeId, AlarmKind)) -> Condition {
+        let alarm = format!("alarm {} of {}", name(kind), self.who(member));
+        let condition = match kind {
+            AlarmKind::NoSpace => {
+                let rejected = if self.replica.node().is_blocked_by_full_disk() { "all writes" } else { "puts" };
+                let remove = if self.has_others() { format!(". `solder member remove {member}` lifts it too") } else { String::new() };
+                let fix = format!(
+                    "if its disk is full, free some space, and the alarm is lifted by itself. If its store has reached the quota, run \
+                     `solder compaction REVISION`, `solder defrag` and `solder alarm disarm`{remove}"
+                );
+                ALARM_NOSPACE.with(format!("{alarm}: {rejected} are refused by all members"), fix)
+            }
+            AlarmKind::Corrupt if member == NodeId(0) => {
+                let fix = "compare the members by `solder endpoint hashkv --cluster` and decide whose data to keep. Remove the others, let \
+                           them join again with empty data directories, then run `solder alarm disarm`";
+                return ALARM_CORRUPT.with(format!("{alarm}: writes are refused"), fix);
+            }
+            AlarmKind::Corrupt => ALARM_CORRUPT.with(
+                format!("{alarm}: its data differs from the other members' data, and writes are refused"),
+                format!("`solder member remove {member}` lifts it; clear that board's whole data directory, and {}", self.way_back()),
             ),
-            AlarmKind::Corrupt if member == NodeId(0) => format!(
-                "{alarm}: writes are refused. Compare the members by `solder endpoint hashkv --cluster` and decide whose data \
-                 to keep; remove the others, let them join again with empty data directories, then `solder alarm disarm`"
-            ),
-            AlarmKind::Corrupt => format!(
-                "{alarm}: its data differs from the other members' data, and writes are refused. `solder member remove \
-                 {member}` lifts it; clear that board's whole data directory, and {}",
-                self.way_back()
-            ),
-        }
+        };
+        self.about(member, condition)
     }
 
     pub(super) fn who(&self, member: NodeId) -> String {

@@ -8,6 +8,7 @@ mod alarms;
 pub(in crate::member) mod autopilot;
 mod cluster;
 mod corruption;
+mod health;
 mod peers;
 mod progress;
 mod reach;
@@ -18,7 +19,7 @@ mod tests;
 mod upkeep;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{BTreeSet, HashMap, VecDeque},
     mem,
     rc::Rc,
     time::{Duration, Instant},
@@ -120,8 +121,7 @@ pub(in crate::member) struct Core {
     transfers: Transfers,
     autopilot: Pilot,
     connection_test: ConnectionTest,
-    /// One note per subject.
-    pub(super) standing_notes: BTreeMap<&'static str, String>,
+    pub(in crate::member) health: health::Health,
     reach_reports: ReachReports,
     advice: Advice,
     advised_at: Option<Instant>,
@@ -135,7 +135,7 @@ pub(in crate::member) struct Core {
     /// This member was removed: since when it knows, and the message with which it ends.
     leaving: Option<(Instant, Failure)>,
     last_beat: Instant,
-    /// When the reach_reports were last looked at, which is as often as peers are pinged.
+    /// When the round trips were last read, which is as often as peers are pinged.
     last_look: Instant,
 }
 
@@ -291,7 +291,7 @@ impl Core {
             transfers: Transfers::default(),
             autopilot: Pilot::new(now, was_voter),
             connection_test: ConnectionTest::default(),
-            standing_notes: BTreeMap::new(),
+            health: health::Health::default(),
             reach_reports: ReachReports::default(),
             advice: Advice::new(now),
             advised_at: None,
@@ -407,6 +407,7 @@ impl Core {
         }
         self.tend_alarms();
         self.tell_of_spared();
+        self.check_health(now);
         self.compact_by_itself(now);
         self.date_revisions(now);
         self.run_autopilot(now);
@@ -485,9 +486,12 @@ impl Core {
     fn report(&mut self, report: Report) -> Result<(), Failure> {
         match report {
             Report::Persisted { ticket, took } => {
-                self.timings.last_sync = took;
-                self.advice.sync(took);
-                self.figures.log_syncs.add(took);
+                if let Some(took) = took {
+                    self.timings.last_sync = took;
+                    self.advice.sync(took);
+                    self.health.record_sync(took);
+                    self.figures.log_syncs.add(took);
+                }
                 self.feed(Event::Persisted(ticket));
             }
             Report::LogRoom(room) => self.set_log_room(room),

@@ -38,6 +38,7 @@ impl Core {
                 PeerEvent::Greeted { by, memory } => self.feed(Event::Greeted { by, memory }),
                 PeerEvent::Met(id) => {
                     self.gone.remove(&id);
+                    self.health.left.take_if(|left| *left == id);
                     self.feed(Event::PeerMet(id));
                 }
                 PeerEvent::Lost(id) => {
@@ -46,6 +47,8 @@ impl Core {
                 }
                 PeerEvent::Refused { by, reason } => self.refused_by(by, reason)?,
                 PeerEvent::Disowned { by, is_led } => self.disowned_by(by, is_led)?,
+                PeerEvent::Left(id) => self.record_left(id),
+                PeerEvent::FormerPeer { address, has_leader } => self.record_former_peer(address, has_leader),
             }
         }
         self.inbox.peer_events = events;

@@ -1,4 +1,4 @@
-//! Progress of long transfers, in the log and in the status, and advice on timeouts that suit the reach_reports.
+//! Progress of long transfers, in the log and in the status, and advice on timeouts that suit the network.
 
 use std::{
     collections::BTreeMap,
@@ -8,6 +8,7 @@ use std::{
 use super::{Core, is_due};
 use crate::{
     replica::{TransferDone, TransferJob},
+    rpc::{Condition, conditions},
     types::{NodeId, Revision, notes::SENDING},
 };
 
@@ -26,7 +27,7 @@ pub(super) struct Transfers {
     to: BTreeMap<NodeId, Moving>,
     here: Option<Moving>,
     /// Why the records that arrive cannot be stored at present.
-    stuck: Option<String>,
+    stuck: Option<Condition>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -95,14 +96,14 @@ impl Transfers {
 
     pub(super) fn stand_still(&mut self, what: String) {
         // Only the sender knows how much is still to come.
-        let note = format!(
-            "this member has no room for the cluster's store, of which it has {} records so far: {what}. It needs somewhat more room \
-             than the others use (DB SIZE of `solder endpoint status --cluster`): free some space, or give it a larger disk or \
-             --db-map-bytes; it continues by itself, or when it is started again",
-            self.here.map_or(0, |moving| moving.records)
+        let records = self.here.map_or(0, |moving| moving.records);
+        let stuck = conditions::DISK_FULL.with(
+            format!("this member has no room for the cluster's store, of which it has {records} records so far: {what}"),
+            "free some space, or give it a larger disk or --db-map-bytes. It needs somewhat more than the DB SIZE of `solder endpoint \
+             status --cluster`, and continues automatically",
         );
-        log::error!("{note}");
-        self.stuck = Some(note);
+        log::error!("{stuck}");
+        self.stuck = Some(stuck);
     }
 
     pub(super) fn done(&mut self, done: &TransferDone) {
@@ -120,11 +121,6 @@ impl Transfers {
             log::info!("caught up: {} records, up to revision {}, in {took:.1?}", moving.records, moving.at);
         }
     }
-
-    fn notes(&self, newest: Revision) -> Vec<String> {
-        let to = self.to.iter().map(|(peer, moving)| sending(*peer, moving, newest));
-        self.stuck.iter().cloned().chain(self.here.iter().map(receiving)).chain(to).collect()
-    }
 }
 
 fn sending(peer: NodeId, moving: &Moving, newest: Revision) -> String {
@@ -137,41 +133,35 @@ fn receiving(moving: &Moving) -> String {
 }
 
 impl Core {
-    /// The notes of this member's status.
-    pub(in crate::member) fn notes(&self) -> Vec<String> {
-        let mut notes: Vec<String> = self.alarm_notes().chain(self.room_notes()).collect();
-        notes.extend(self.standing_notes.values().cloned());
-        // `solder endpoint health` looks for this one.
-        notes.extend(self.founding_advice());
-        notes.extend(self.starting());
-        notes.extend(self.link_notes());
-        notes.extend(self.old_storage());
-        notes.extend(self.transfers.notes(self.figures.revision));
-        if self.is_leader() && self.has_others() {
-            notes.extend(self.advice.suggest(self.options.heartbeat, self.options.election));
-        }
-        notes
+    pub(super) fn transfer_conditions(&self) -> impl Iterator<Item = Condition> {
+        let Transfers { to, here, stuck } = &self.transfers;
+        let here = here.iter().map(|moving| conditions::CATCHING_UP.with(receiving(moving), ""));
+        let to = to.iter().map(|(peer, moving)| {
+            conditions::SENDING_STORE.with(sending(*peer, moving, self.figures.revision), "")
+        });
+        stuck.iter().cloned().chain(here).chain(to).map(|condition| self.about(self.me(), condition))
     }
 
     /// How many boards the cluster waits for while it is being founded, and how to go on without them.
-    pub(in crate::member) fn founding_advice(&self) -> Option<String> {
+    pub(in crate::member) fn founding_advice(&self) -> Option<Condition> {
         let note = self.founding_note()?;
         let (missing, size) = self.awaited_boards()?;
         let there = size.saturating_sub(missing).max(1);
-        Some(format!(
-            "{note}; until then writes are not accepted: start the missing boards with this board's discovery URL, or continue \
-             without them: `solder cluster set --size={there}`"
+        Some(conditions::FORMING.with(
+            format!("{note}; until then writes are not accepted"),
+            format!("start the missing boards with this board's discovery URL, or continue without them: `solder cluster set --size={there}`"),
         ))
     }
 
-    pub(in crate::member) fn starting(&self) -> Option<String> {
+    pub(in crate::member) fn starting(&self) -> Option<Condition> {
         let (applied, until) = self.replaying()?;
-        Some(format!(
+        let details = format!(
             "starting: {applied} of {until} log entries are applied that were committed before the start; reads wait until all are"
-        ))
+        );
+        Some(conditions::STARTING.with(details, ""))
     }
 
-    /// Is it time to look at the reach_reports? As often as each is measured, so that no measurement counts twice.
+    /// Is it time to read the round trips? As often as each is measured, so that no measurement counts twice.
     pub(in crate::member) fn wants_round_trips(&mut self) -> bool {
         let now = Instant::now();
         let wants = self.has_others() && is_due(Some(self.last_look), LOOK_EVERY, now);

@@ -18,16 +18,17 @@ use super::{Core, is_due};
 use crate::{
     peer::PeerReach,
     replica::{PeerMessage, Reply, UNASKED},
+    rpc::{Condition, conditions},
     types::NodeId,
 };
 
-/// Connections that were made only as a connection_test are kept for this time.
+/// Connections that were made only as a test are kept for this time.
 const TRY_FOR: Duration = Duration::from_secs(30);
 
 /// A peer that was unreachable for this time is reported. An attempt takes as long to fail if nothing answers.
 const CUT_AFTER: Duration = Duration::from_secs(5);
 
-/// Voters look at their connections this often. A learner on connection_test looks at each tick, because the leader waits for it.
+/// Voters look at their connections this often. A learner under test looks at each tick, because the leader waits for it.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// An unchanged report is repeated after this time.
@@ -56,7 +57,7 @@ pub(super) struct ConnectionTest {
     peers: BTreeSet<NodeId>,
     begun: Option<Instant>,
     until: Option<Instant>,
-    /// The leader has asked for this connection_test and wants the result.
+    /// The leader has asked for this test and wants the result.
     is_led: bool,
     looked_at: Option<Instant>,
     told: Option<Told>,
@@ -135,7 +136,7 @@ impl Core {
         wants
     }
 
-    /// Reports to the leader which voters, and which of the peers on connection_test, this member cannot reach.
+    /// Reports to the leader which voters, and which of the peers under test, this member cannot reach.
     pub(in crate::member) fn tell_reach(&mut self, reach: &[PeerReach]) {
         let (now, me) = (Instant::now(), self.me());
         let Some(leader) = self.leader() else { return };
@@ -171,7 +172,7 @@ impl Core {
         self.outbox.to_peers.push(PeerMessage::Reply { from, to, number: UNASKED, reply });
     }
 
-    /// Handles a report or a request for a connection_test: see the head of this file.
+    /// Handles a report or a request for a test: see the head of this file.
     pub(super) fn hear_unasked(&mut self, from: NodeId, mut cuts: Cuts) {
         cuts.truncate(CUTS_MAX);
         if self.is_leader() {
@@ -271,18 +272,18 @@ impl Core {
         })
     }
 
-    /// The same for all members, as notes of the status.
-    pub(super) fn link_notes(&self) -> Vec<String> {
+    /// The problems with the links between all members.
+    pub(super) fn link_conditions(&self) -> Vec<Condition> {
         let members = || self.membership().members();
         let mut shared = BTreeMap::<&str, Vec<String>>::new();
         for (id, (url, _)) in members().filter_map(|id| Some((id, self.namesakes(id)?))) {
             shared.entry(url).or_default().push(self.name_of(id));
         }
         let shared = shared.iter().map(|(url, names)| {
-            format!(
-                "{} have the same peer URL, {url}: give each the address at which the others reach it, with `solder member update \
-                 NAME --peer-urls=URL`, or --initial-advertise-peer-urls at the first start",
-                names.join(", ")
+            conditions::DUPLICATE_PEER_URL.with(
+                format!("{} have the same peer URL, {url}", names.join(", ")),
+                "give each the address at which the others reach it, with `solder member update NAME --peer-urls=URL`, or \
+                 --initial-advertise-peer-urls at the first start",
             )
         });
         let cuts = members().flat_map(|id| self.lasting_cuts_by(id).map(move |cut| (id, cut)));
@@ -293,10 +294,12 @@ impl Core {
             })
             .collect();
         let cuts = (!cuts.is_empty()).then(|| {
-            format!(
-                "{}: if this leader fails, members that cannot reach each other cannot elect another; check that the network \
-                 lets them connect (guest Wi-Fi often keeps devices apart)",
-                cuts.join(", ")
+            conditions::PEERS_DISCONNECTED.with(
+                format!(
+                    "{}: if this leader fails, members that cannot reach each other cannot elect another",
+                    cuts.join(", ")
+                ),
+                "check that the network lets them connect (guest Wi-Fi often keeps devices apart)",
             )
         });
         shared.chain(cuts).collect()
@@ -307,7 +310,7 @@ impl Core {
         let cuts: BTreeSet<(NodeId, NodeId)> =
             self.reach_reports.by.keys().copied().flat_map(pairs).collect();
         if !cuts.is_subset(&self.reach_reports.warned) {
-            self.link_notes().iter().for_each(|note| log::warn!("{note}"));
+            self.link_conditions().iter().for_each(|note| log::warn!("{note}"));
             self.reach_reports.warned.extend(cuts);
         }
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     replica::Event,
+    rpc::{Condition, conditions::DISK_FULL},
     types::{AlarmKind, NodeId},
 };
 
@@ -41,34 +42,35 @@ impl Core {
         self.spared = spared;
     }
 
-    fn without(&self, id: NodeId) -> String {
-        format!(
-            "the disk of {} is full: the others go on without it. Free some space there; then it gets what it lacks",
-            self.who(id)
+    pub(super) fn without(&self, id: NodeId) -> Condition {
+        let details = format!("the disk of {} is full: the others go on without it", self.who(id));
+        self.about(
+            id,
+            DISK_FULL.with(details, "free some space on that board. It then catches up automatically"),
         )
     }
 
-    /// One note for each member that is spared. Only the leader knows them all; a member with a full disk knows of itself.
-    pub(super) fn room_notes(&self) -> impl Iterator<Item = String> {
-        let own = self.own_lack().into_iter();
-        self.spared.iter().map(|id| self.without(*id)).chain(own)
-    }
-
     /// This board's disk is full, so it may never get what a request waits for.
-    pub(in crate::member) fn own_lack(&self) -> Option<String> {
+    pub(in crate::member) fn own_lack(&self) -> Option<Condition> {
         (!self.quota.has_room()).then(|| {
-            format!(
-                "the disk of this board ({}) is full: it takes no puts, and may not get what others write. Free some space here{}",
-                &self.options.name,
-                if self.has_others() { ", or ask another member" } else { "" }
+            let details = format!(
+                "the disk of this board ({}) is full, so it rejects puts and may miss changes",
+                self.options.name
+            );
+            DISK_FULL.with(
+                details,
+                format!(
+                    "free some space on it{}",
+                    if self.has_others() { ", or ask another member" } else { "" }
+                ),
             )
         })
     }
 
     /// Why a write finds no room: the alarms, or this board's own disk.
     pub(in crate::member) fn why_no_room(&self) -> Option<String> {
-        let alarms = self.alarms.iter().filter(|(_, kind)| *kind == AlarmKind::NoSpace);
-        let alarms: Vec<String> = alarms.map(|alarm| self.explain(*alarm)).collect();
-        (!alarms.is_empty()).then(|| alarms.join("; ")).or_else(|| self.own_lack())
+        let alarms = self.active_alarms().into_iter().filter(|(_, kind)| *kind == AlarmKind::NoSpace);
+        let alarms: Vec<String> = alarms.map(|alarm| self.explain(alarm).to_string()).collect();
+        (!alarms.is_empty()).then(|| alarms.join("; ")).or_else(|| Some(self.own_lack()?.to_string()))
     }
 }

@@ -8,6 +8,7 @@ use std::{
 use crate::{
     logging::RateLimit,
     raft::Notice,
+    rpc::{Condition, conditions::STORAGE_ROLLED_BACK},
     types::{EntryId, NodeId, notes::NO_LEADER},
 };
 
@@ -83,7 +84,7 @@ impl Core {
     }
 
     /// Why this member is not ready, for its status and `/readyz`.
-    pub(in crate::member) fn old_storage(&self) -> Option<String> {
+    pub(in crate::member) fn old_storage(&self) -> Option<Condition> {
         let node = self.replica.node();
         if !node.is_old() {
             return None;
@@ -93,7 +94,7 @@ impl Core {
         } else {
             "it waits for a leader that a majority of the voters confirms without it"
         };
-        Some(format!("the storage of this board went back in time: {state}"))
+        Some(STORAGE_ROLLED_BACK.with(format!("the storage of this board went back in time: {state}"), ""))
     }
 
     /// The names of voters whose storage went back in time.
@@ -162,6 +163,11 @@ impl Core {
         let is_late = is_due(Some(since), WAITS, now);
         // Older storage has its own reminder.
         is_late && !mem::replace(&mut self.notices.is_leaderless_told, is_late) && self.why_old().is_none()
+    }
+
+    /// Tells whether this member has had no leader for much longer than an election takes.
+    pub(in crate::member) fn is_election_overdue(&self) -> bool {
+        self.notices.leaderless_since.is_some_and(|since| since.elapsed() >= 10 * self.options.election)
     }
 
     /// The end of the longest log, and the name of the member that has it.

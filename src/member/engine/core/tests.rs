@@ -152,7 +152,7 @@ fn a_leader_says_which_voters_do_not_reach_each_other() {
     let (mut core, [one, other]) = one_of_three(dir.path());
     elect(&mut core);
     let term = core.replica.node().term();
-    assert_eq!(core.link_notes(), [""; 0]);
+    assert_eq!(core.link_conditions(), []);
     core.hear_unasked(one, vec![(other, "c:2380, timed out, for 60 s".into())]);
     assert_eq!(core.cut_from(other), [], "a leader that hears neither has nothing to say of them");
     for id in [one, other] {
@@ -160,12 +160,12 @@ fn a_leader_says_which_voters_do_not_reach_each_other() {
     }
     assert_eq!((core.cut_from(one), core.cut_from(other)), (vec![other], vec![one]));
     core.note_presence(Instant::now());
-    assert_eq!(core.link_notes(), [""; 0], "it is just back, and the report is from before");
+    assert_eq!(core.link_conditions(), [], "it is just back, and the report is from before");
     core.forget_reach_reports();
     core.note_presence(Instant::now() - Duration::from_secs(60));
     core.hear_unasked(one, vec![(other, "c:2380, timed out, for 60 s".into())]);
-    let notes = core.link_notes().join("\n");
+    let notes = format!("{:?}", core.link_conditions());
     assert!(notes.contains("(c:2380, timed out, for 60 s)") && notes.contains("cannot reach"), "{notes}");
     core.hear_unasked(one, Vec::new());
-    assert_eq!((core.cut_from(one), core.link_notes().len()), (vec![], 0));
+    assert_eq!((core.cut_from(one), core.link_conditions().len()), (vec![], 0));
 }

@@ -113,7 +113,7 @@ impl Attempt<'_> {
         })?;
         let mut stream = Stream::Tls(Box::new(secured));
         let refusal = greet_as_nobody(&mut stream, Purpose::Join).await.map_err(|error| self.link(&error))?;
-        if let Some(why) = refusal {
+        if let Err(why) = refusal {
             return Err(self.error(JoinError::Refused, &why));
         }
         if let Some(answer) = self.prove(&mut stream).await? {

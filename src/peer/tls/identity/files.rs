@@ -3,7 +3,7 @@
 use std::{
     fs::{self, DirBuilder},
     io::{self},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 

@@ -5,6 +5,8 @@
 //!   member.key  made here, never leaves the board       member.crt  the CA's certificate for this member's key
 //!   ca.crt      the cluster's CA certificate            ca.key      the CA key; all voters hold it, so that any can admit boards
 //!
+//!   former-ca.crt               the CA certificate from before a recovery that made a new CA
+//!
 //!   client.key, client.crt      for clients by https: see `listener`; and `https_signer` for a CA that signs only those
 //!
 //!   next.key, next.crt          while the key is renewed: see `renewal`; and see `handover` for what follows the first certificate
@@ -70,6 +72,7 @@ pub(super) const MEMBER_KEY: &str = "member.key";
 pub(super) const MEMBER_CERTIFICATE: &str = "member.crt";
 pub(super) const CA_CERTIFICATE: &str = "ca.crt";
 const CA_KEY: &str = "ca.key";
+const FORMER_CA_CERTIFICATE: &str = "former-ca.crt";
 
 impl BoardTls {
     /// Opens the keys in `folder`. `None`: no key was made there yet. Errors, here and below: one line that names the file and
@@ -174,6 +177,11 @@ impl BoardTls {
         self.ca.as_ref().map(|ca| hash(ca))
     }
 
+    /// SHA-256 of the CA certificate that `found_anew` has replaced. Reads a file.
+    pub fn former_pin(&self) -> Option<Bytes> {
+        Some(hash(&self.folder.certificate(FORMER_CA_CERTIFICATE).ok()??))
+    }
+
     /// The CA certificate, DER.
     pub fn ca(&self) -> Option<Bytes> {
         self.ca.as_ref().map(|ca| Bytes::from(ca.as_ref()))
@@ -209,6 +217,7 @@ impl BoardTls {
     /// certificates no longer count. An interrupted attempt is continued by calling this again.
     pub fn found_anew(&mut self) -> Result<(), String> {
         if self.ca.is_none() || self.ca_key.is_none() {
+            self.ca.iter().try_for_each(|ca| self.folder.keep_certificate(FORMER_CA_CERTIFICATE, ca))?;
             self.forget()?;
         } else if !self.has_ca_key() {
             // No member is left that has the key for https.

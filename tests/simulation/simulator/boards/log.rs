@@ -56,7 +56,9 @@ impl World {
     pub(super) fn count_if_fed(&mut self, id: NodeId, append: &Append) {
         let since = self.boards[&id].full_since.map(|since| since.max(self.last_elected));
         let is_fed = since.is_some_and(|since| self.now - since > 3 * SECOND) && !append.entries.is_empty();
-        self.report.fed_full += u64::from(is_fed);
+        // Boards check their free space once a second. Until a freed board has, the leader may see no majority with space.
+        let is_majority_known = self.now - self.last_freed > 3 * SECOND / 2;
+        self.report.fed_full += u64::from(is_fed && is_majority_known);
     }
 
     fn sync_time(&mut self, id: NodeId) -> Micros {

@@ -24,7 +24,7 @@ use solder::{
     replica::{Append, Effect, Event, PeerMessage, Replica, TransferDone, TransferJob},
     store::{Backend, FlushJob, FlushReport, Store, StoreError},
     types::{Entry, EntryId, HardState, Membership, NodeId, Start, Starts},
-    wal::{self, Record, Wal},
+    wal::{Record, Wal},
 };
 
 pub(super) use self::content::Content;

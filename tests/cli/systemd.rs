@@ -1,0 +1,123 @@
+//! A board where Solder runs as a service. A script stands for systemd, and starts the real server.
+
+use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Stdio};
+
+use tempfile::TempDir;
+
+use super::board::Ended;
+use crate::support::{runner, server::free_address};
+
+/// With a file `broken`, each start fails.
+const SYSTEMCTL: &str = r#"#!/bin/sh
+cd "$SYSTEMD"
+runs() { grep -qs 'State:.[RSDT]' "/proc/$(cat pid)/status"; }
+stop() {
+    if runs; then kill "$(cat pid)"; fi
+    while runs; do sleep 0.05; done
+}
+case "$1" in
+    stop) stop ;;
+    restart)
+        stop
+        echo x >>restarts
+        if [ -e broken ]; then
+            rm broken
+            exit 0
+        fi
+        env -i PATH="$PATH" CONFIGURATION_DIRECTORY="$SYSTEMD" STATE_DIRECTORY="$SYSTEMD/data" \
+            $SOLDER serve >>log 2>&1 </dev/null &
+        echo $! >pid
+        ;;
+    show)
+        echo "LoadState=loaded"
+        echo "InvocationID=$(wc -l <restarts)"
+        if runs; then echo "ActiveState=active"; else echo "ActiveState=failed"; echo "StatusText=it is broken"; fi
+        ;;
+esac
+"#;
+
+pub(super) struct Service {
+    dir: TempDir,
+    pub(super) address: String,
+}
+
+impl Service {
+    pub(super) fn start() -> Service {
+        Service::with("listen-peer-urls = \"http://127.0.0.1:0\"\nname = \"kitchen\"\n")
+    }
+
+    /// Starts a service with these lines in its config file.
+    pub(super) fn with(config: &str) -> Service {
+        let service = Service {
+            dir: TempDir::new().expect("a temporary directory"),
+            address: free_address().to_string(),
+        };
+        let write = |name: &str, text: &str| fs::write(service.path(name), text).expect("room");
+        write("systemctl", SYSTEMCTL);
+        write("restarts", "");
+        write("pid", "0");
+        write("solder.toml", &format!("listen-client-urls = \"http://{}\"\n{config}", service.address));
+        fs::create_dir(service.path("data")).expect("room");
+        let executable = fs::Permissions::from_mode(0o755);
+        fs::set_permissions(service.path("systemctl"), executable).expect("it is ours");
+        service.systemctl("restart");
+        service
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn set(&self, command: &mut std::process::Command) {
+        let solder = runner::command(env!("CARGO_BIN_EXE_solder"));
+        let words: Vec<String> = std::iter::once(solder.get_program())
+            .chain(solder.get_args())
+            .map(|word| word.to_string_lossy().into_owned())
+            .collect();
+        let path = std::env::var("PATH").unwrap_or_default();
+        command.env("PATH", format!("{}:{path}", self.dir.path().display()));
+        command.env("SYSTEMD", self.dir.path()).env("SOLDER", words.join(" "));
+        command.env("CONFIGURATION_DIRECTORY", self.dir.path()).env("STATE_DIRECTORY", self.path("data"));
+    }
+
+    pub(super) fn systemctl(&self, word: &str) {
+        let mut command = std::process::Command::new(self.path("systemctl"));
+        self.set(&mut command);
+        assert!(command.arg(word).status().expect("it runs").success());
+    }
+
+    pub(super) fn run(&self, arguments: &[&str]) -> Ended {
+        let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+        self.set(&mut command);
+        command.env("SOLDER_ENDPOINTS", &self.address).args(arguments).stdin(Stdio::null());
+        let ended = command.output().expect("it runs");
+        let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
+        (ended.status.code().expect("a status"), text(ended.stdout), text(ended.stderr))
+    }
+
+    /// Tries again until the server that was started serves.
+    pub(super) fn ok(&self, arguments: &[&str]) -> String {
+        for _ in 0..600 {
+            let (status, output, errors) = self.run(arguments);
+            match status {
+                0 => return output,
+                _ if errors.contains("cannot connect") => {
+                    std::thread::sleep(std::time::Duration::from_millis(50));
+                }
+                _ => panic!("{arguments:?}: {errors}"),
+            }
+        }
+        panic!("{}", fs::read_to_string(self.path("log")).unwrap_or_default())
+    }
+
+    pub(super) fn aside(&self) -> Vec<PathBuf> {
+        let files = fs::read_dir(self.dir.path()).expect("readable").map(|file| file.expect("a file").path());
+        files.filter(|path| path.display().to_string().contains("/data.")).collect()
+    }
+}
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        self.systemctl("stop");
+    }
+}

@@ -1,0 +1,42 @@
+# shellcheck shell=bash
+# Helpers for scripts that run commands on Debian machines. The script sets `boards` to the machines whose logs a failure prints.
+host=tests/tools/debian-host
+boards=()
+
+say() { printf '%4ds  %s\n' "$SECONDS" "$*"; }
+fail() {
+    say "FAILED: $*"
+    for board in "${boards[@]}"; do
+        echo "== $board"
+        "$host" exec "$board" -- journalctl -u solder --no-pager -n 30 || true
+    done
+    exit 1
+}
+
+on() {
+    local machine=$1
+    shift
+    "$host" exec "$machine" -- "$@"
+}
+
+# What a command prints must contain a text.
+expect() {
+    local text=$1 told
+    shift
+    told=$(on "$@" 2>&1) || fail "$*: $told"
+    [[ $told == *"$text"* ]] || fail "$*: no \"$text\" in: $told"
+    say "${*:2}"
+}
+
+# Repeats a command until it prints a text.
+soon() {
+    local text=$1 begun=$SECONDS
+    shift
+    until [[ $(on "$@" 2>&1) == *"$text"* ]]; do
+        [ "$((SECONDS - begun))" -lt 90 ] || fail "$*: no \"$text\" within 90 s"
+        sleep 0.3
+    done
+    say "${*:2}: after $((SECONDS - begun)) s"
+}
+
+install() { on "$1" apt-get install -qy /root/solder.deb >/dev/null 2>&1 || fail "the package is not installed on $1"; }
