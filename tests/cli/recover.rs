@@ -158,3 +158,20 @@ fn a_board_whose_service_is_down_does_not_suggest_a_second_server() {
         );
     }
 }
+
+#[test]
+fn only_the_chosen_access_tokens_survive() {
+    let [kitchen, hall] = cluster(["kitchen", "hall"]);
+    for name in ["laptop", "stolen"] {
+        hall.ok(&["access", "new", name]);
+    }
+    kitchen.systemctl("stop");
+    wait_for(&hall, "no-quorum");
+    let (status, _, errors) = hall.run(&["recover", "--yes", "--accesses=laptop"]);
+    assert!(
+        status == 0 && errors.contains("still valid: laptop.") && errors.contains("a new CA"),
+        "{errors}"
+    );
+    let tokens = hall.ok(&["access", "list"]);
+    assert!(tokens.contains("laptop") && !tokens.contains("stolen"), "{tokens}");
+}

@@ -295,11 +295,11 @@ fn a_copy_of_a_running_board_publishes_under_a_prefix_of_its_own() {
     }
     let broker = Broker::start();
     let url = format!("--mqtt=mqtt://{}", broker.address);
-    let original = Cluster::of_one(&["--gpio=simulated", &url]);
+    let original = simulated_board(&[&url]);
     ok(&original, &["gpio", "set", "m0/GPIO6", "on"]);
     broker.keeps("solder/m0/GPIO6", "on");
     // The copy has the same mark, and a device of its own.
-    let mut copy = Cluster::of_one(&["--gpio=simulated"]);
+    let mut copy = simulated_board(&[]);
     ok(&copy, &["put", "mqtt/cluster", &format!("{} solder", broker.text("solder/cluster"))]);
     ok(&copy, &["gpio", "set", "m0/GPIO7", "on"]);
     publisher(&mut copy, 0, &format!("mqtt://{}", broker.address));
@@ -345,7 +345,7 @@ fn clusters_at_one_broker_have_topics_of_their_own() {
     let broker = Broker::start();
     broker.state.lock().expect("no panic").password = "50% off".to_owned();
     let url = format!("--mqtt=mqtt://house:50%25%20off@{}", broker.address);
-    let clusters = [0, 1].map(|_| Cluster::of_one(&["--gpio=simulated", &url]));
+    let clusters = [0, 1].map(|_| simulated_board(&[&url]));
     let bridges = || {
         let state = broker.state.lock().expect("no panic");
         let topics = state.retained.iter().filter(|(topic, _)| topic.ends_with("/bridge"));
@@ -401,6 +401,13 @@ fn devices_are_published_by_tls() {
     });
     let url = format!("--mqtt=mqtts://house:secret@{address}");
     let ca = format!("--mqtt-ca={}", file("trusted-ca.pem").display());
-    let _cluster = Cluster::of_one(&["--gpio=simulated", &url, &ca]);
+    let _cluster = simulated_board(&[&url, &ca]);
     broker.join().expect("the board is published");
+}
+
+/// Free lines can be switched only after the board has published them.
+fn simulated_board(flags: &[&str]) -> Cluster {
+    let cluster = Cluster::of_one(&[&["--gpio=simulated"], flags].concat());
+    until("its lines are published", || cluster.value(0, "devices/m0").is_some());
+    cluster
 }

@@ -278,7 +278,9 @@ fn delete_when_needed(missed_mb: usize) {
     }
     let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
     let mut cluster = with_small_disk(&disk, &[]);
-    fill_while_running(&cluster, &disk);
+    // No writes are needed to fill it, so the member misses only those below.
+    fill(&mut cluster, 2, &disk);
+    until("it is spared", || notes(&cluster, 0).contains("the others go on without it"));
     (0..2 * missed_mb).for_each(|number| cluster.put(0, &format!("k{number}"), &"v".repeat(500_000)));
     cluster.kill(1);
     until("the alarm is reported", || alarms(&cluster, 0) == [("NOSPACE".to_owned(), cluster.id(2))]);
