@@ -175,3 +175,15 @@ fn only_the_chosen_access_tokens_survive() {
     let tokens = hall.ok(&["access", "list"]);
     assert!(tokens.contains("laptop") && !tokens.contains("stolen"), "{tokens}");
 }
+
+/// Its own state files and history do not make its store count as used.
+#[test]
+fn a_replacement_board_with_devices_joins_without_fresh() {
+    let kitchen = board("kitchen", "");
+    let hall = board("hall", "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n");
+    until("the lamp is published", || hall.run(&["gpio", "get", "hall/lamp"]).0 == 0);
+    hall.systemctl("restart");
+    until("it serves again", || hall.run(&["get", "k"]).0 == 0);
+    hall.ok(&["join", &invite(&kitchen)]);
+    assert_eq!(hall.aside(), Vec::<PathBuf>::new());
+}

@@ -25,8 +25,8 @@ boot() {
 new_board() {
     boot "$1"
     install "$1"
+    on "$1" sed -i 's/^gpio = .*/gpio = "simulated"/' /etc/solder/solder.toml
     on "$1" sh -c 'cat >>/etc/solder/solder.toml && systemctl restart solder' <<'CONFIG'
-gpio = "simulated"
 [devices.lamp]
 line = "GPIO17"
 direction = "output"
@@ -65,7 +65,7 @@ check_cluster() {
         expect "lamp is off" $laptop solder gpio set "$board/lamp" off
     done
     on $laptop solder gpio press "${boards[-1]}/button"
-    soon on $laptop solder get "devices/${boards[0]}/lamp/state" --print-value-only
+    soon switched $laptop sh -c "solder gpio get ${boards[0]}/lamp | grep -qx on && echo switched"
     # The laptop learns the addresses and keys of all boards with each command.
     expect OK $laptop solder put checked yes
 }

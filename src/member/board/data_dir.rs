@@ -6,6 +6,7 @@
 //!     member.toml    format, ids, name, incarnation, the latest starts: written before anything else is made
 //!     wal/  db/      see `wal` and `store`
 //!     devices.toml   commands for this board's devices that the cluster does not have yet: see `devices`
+//!     devices.live   the outputs' state since this boot; past/ has their history: see `devices`
 //!     services.toml  what this board serves, in whatever cluster it is: see `services`
 //!     tls/           this board's keys and certificates, where boards join by a URL: see `peer`
 //! ```
@@ -46,8 +47,8 @@ const WAL: &str = "wal";
 const DB: &str = "db";
 /// It belongs to the member, although another layer writes it.
 const DEVICES: [&str; 2] = ["devices.toml", "devices.toml.new"];
-/// The same, but it belongs to the board, and stays when the member goes.
-const SERVICES: [&str; 2] = ["services.toml", "services.toml.new"];
+/// Other layers write these too. They belong to the board, and stay when the member is cleared.
+const OF_BOARD: [&str; 5] = ["services.toml", "services.toml.new", "devices.live", "past", "console"];
 const LOST_AND_FOUND: &str = "lost+found";
 
 const HEAD: &str =
@@ -281,7 +282,7 @@ pub fn is_in_use(data_dir: &Path) -> bool {
 /// Is this the name of a file that belongs in a data directory?
 pub(in crate::member) fn is_ours(name: &str) -> bool {
     let of_member = [LOCK, MEMBER, MEMBER_NEW, MEMBER_OLD, TLS, WAL, DB, LOST_AND_FOUND];
-    of_member.iter().chain(&DEVICES).chain(&SERVICES).any(|ours| *ours == name)
+    of_member.iter().chain(&DEVICES).chain(&OF_BOARD).any(|ours| *ours == name)
 }
 
 /// Does this data directory belong to a member? Then the settings for a first start do not count.
@@ -300,7 +301,7 @@ fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
     for file in fs::read_dir(path).map_err(failed)? {
         let name = file.map_err(failed)?.file_name();
         let known = [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS];
-        if !known.iter().chain(&SERVICES).any(|known| name == *known) {
+        if !known.iter().chain(&OF_BOARD).any(|known| name == *known) {
             return Ok(Some(name.to_string_lossy().into_owned()));
         }
     }
@@ -453,10 +454,10 @@ mod tests {
         assert!(is_in_use(&path));
         assert_eq!(names(&path), [LOCK, DB, MEMBER]);
         fs::write(dir.path().join(DEVICES[0]), "format = 1").expect("room");
-        fs::write(dir.path().join(SERVICES[0]), "format = 1").expect("room");
+        fs::write(dir.path().join(OF_BOARD[0]), "format = 1").expect("room");
         dir.clear().expect("it can be removed");
         drop(dir);
-        assert_eq!(names(&path), [LOCK, SERVICES[0]]);
+        assert_eq!(names(&path), [LOCK, OF_BOARD[0]]);
         claim(&path).expect("a board that only has services can become a member");
     }
 }
