@@ -106,7 +106,9 @@ fn explain(error: io::Error) -> io::Error {
         // The second: a CA of the same name has another key.
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        )) => "its certificate is of another CA: it is another server, or another cluster",
+        )) => {
+            "its certificate is of another CA: it is another server, or another cluster. After a recovery, log in with a new token"
+        }
         Some(rustls::Error::InvalidCertificate(
             CertificateError::Expired | CertificateError::ExpiredContext { .. },
         )) => "its certificate has expired, or the clock here is wrong",

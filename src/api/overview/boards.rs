@@ -28,7 +28,7 @@ const ROLES_WITHIN: Duration = Duration::from_secs(1);
 
 /// Someone who looks at the status has time to think. Error messages mention recovery only after ten minutes.
 const LAST_RESORT: &str = "start the other boards, or repair the network. As a last resort, if they are lost for good, run `sudo solder \
-                           recover` on this board";
+                           recover` on a board that is still online";
 
 /// `solder demo` cuts off the board whose name is the value.
 const DEMO: &str = "demo/cut-off";
@@ -214,5 +214,6 @@ fn offline(name: &str, how: Option<&str>, has_leader: bool) -> Condition {
     } else {
         String::new()
     };
-    conditions::BOARD_OFFLINE.with(details, format!("check its power and network{remove}"))
+    conditions::BOARD_OFFLINE
+        .with(details, format!("check its power, its network and its solder service{remove}"))
 }

@@ -27,7 +27,7 @@ pub fn summarize(overview: &mut Value) {
             conditions::TASK_FAILED.with(why, format!("check the command's log on {host}")),
         )
     }));
-    let summary = tolerance(boards);
+    let summary = tolerance(boards, all.iter().any(Condition::blocks_writes));
     if boards.len() == 2 && all.iter().all(|one| !one.blocks_writes() && !one.is(conditions::BOARD_OFFLINE)) {
         let fix = "add a third board with `solder invite`. Any always-on machine can be the third voter";
         all.push(
@@ -49,7 +49,7 @@ pub(super) fn reported(part: &Value) -> Vec<Condition> {
 }
 
 /// How many more boards may fail before writes stop.
-fn tolerance(boards: &[Value]) -> String {
+fn tolerance(boards: &[Value], is_blocked: bool) -> String {
     let voters: Vec<&Value> = boards.iter().filter(|board| board["role"] != "learner").collect();
     let online: Vec<&&Value> = voters.iter().filter(|board| board["state"] != "away").collect();
     let current = online.iter().filter(|board| board["isStale"] != true);
@@ -64,6 +64,8 @@ fn tolerance(boards: &[Value]) -> String {
             format!("no quorum, {} of {count} voters online. Writes are blocked", online.len())
         }
         None => format!("only {} of {count} voters can store changes. Writes are blocked", current.len()),
+        // Boards count as online for a moment after they have failed.
+        _ if is_blocked => "writes are blocked".to_owned(),
         Some(0) => format!("no failover. Writes stop if {} fails", current.join(" or ")),
         Some(1) => "one may fail".to_owned(),
         Some(spare) => format!("{spare} may fail"),
@@ -150,6 +152,9 @@ mod tests {
             "boards": [{ "name": "a", "notes": ["sending the store to member b", "the disk is full"] }, { "name": "b", "state": "away" }],
             "devices": [device("a", "healthy"), device("a", "failed"), device("b", "failed")],
         });
+        let mut unnoticed = json!({ "cluster": overview["cluster"], "boards": [{}, {}, {}] });
+        summarize(&mut unnoticed);
+        assert_eq!(unnoticed["summary"], "3 boards: writes are blocked");
         summarize(&mut overview);
         let found: Vec<_> =
             reported(&overview).iter().map(|one| format!("{} {}", one.code, one.subject)).collect();

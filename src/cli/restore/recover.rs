@@ -52,14 +52,15 @@ pub(in crate::cli) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let owner = owner_if_root(&unit, &settings.data_dir, "recover")?;
     let (client, prober) = (waiting::client(&settings)?, Prober::new(&settings)?);
 
-    // Only the running server knows the members and the end of its log.
+    if !unit.is_running {
+        tell!("Starting the solder service, which knows the other boards.");
+    }
     let start = if unit.is_running { Restart::default() } else { unit.restart()? };
     let unreachable = |why| ClientError::Unreachable(vec![("its peer port".to_owned(), why)]);
     let ask = async || prober.probe().await.map(Answer::Done).map_err(unreachable);
     let probe = waiting::until(&unit, &start, ask, |why| tell!("{why}"))?;
-    if let Some(replaced) =
-        block_on(client.conditions()).unwrap_or_default().iter().find(|one| one.is(CLUSTER_REPLACED))
-    {
+    let conditions = block_on(client.conditions()).unwrap_or_default();
+    if let Some(replaced) = conditions.iter().find(|one| one.is(CLUSTER_REPLACED)) {
         return Err(Failure::error(replaced));
     }
     check(&probe, arguments.yes)?;

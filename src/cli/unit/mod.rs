@@ -108,7 +108,7 @@ pub(super) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
     match (unit.has_failed, unit.is_running) {
         (true, _) => SERVER_DOWN.with(
             format!("the solder service has failed{last}"),
-            "fix the cause. `sudo journalctl -u solder` shows the log",
+            "fix that, then run `sudo systemctl restart solder`. The log: `sudo journalctl -u solder`",
         ),
         (false, true) => SERVER_DOWN.with(
             format!("the solder service is starting, or listens elsewhere{last}"),

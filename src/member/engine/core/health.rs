@@ -142,7 +142,7 @@ impl Core {
                 "the cluster is split. {name} was recovered into a new cluster, and both sides accept writes"
             );
             let fix = format!(
-                "to keep the data of {name}, {rejoin}. To keep this side's data, run `solder member remove {name}`"
+                "to keep the data of {name}, {rejoin}. To keep this side's data, run `solder member remove {name}`, and let {name} join again"
             );
             conditions::CLUSTER_SPLIT.with(details, fix)
         })
