@@ -150,11 +150,8 @@ impl Condition {
             (notes::SENDING, SENDING_STORE),
             ("--discovery is ignored", DISCOVERY_IGNORED),
         ];
-        known
-            .iter()
-            .find(|(start, _)| note.starts_with(start))
-            .map_or(OTHER, |(_, code)| *code)
-            .with(note, "")
+        let found = known.iter().find(|(start, _)| note.starts_with(start));
+        found.map_or(OTHER, |(_, code)| *code).with(note, "")
     }
 }
 

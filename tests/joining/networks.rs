@@ -73,6 +73,8 @@ fn a_service_is_found_in_each_network() {
             Some(None) => return,
             avahi => avahi,
         };
+        // With a shortened lease, a busy machine can lose all forty names and start over.
+        site.boards[0].use_real_time();
         site.serve(0, &[]);
         site.wait_until_serving(0);
         (0..40).for_each(|number| add(&site, &format!("web{number}")));

@@ -22,10 +22,8 @@ pub fn summarize(overview: &mut Value) {
     );
     all.extend(items(&overview["troubles"]).iter().map(|item| {
         let (host, why) = (text(&item["host"]), text(&item["why"]));
-        about(
-            &format!("on {host}"),
-            conditions::TASK_FAILED.with(why, format!("check the command's log on {host}")),
-        )
+        let failed = conditions::TASK_FAILED.with(why, format!("check the command's log on {host}"));
+        about(&format!("on {host}"), failed)
     }));
     let summary = tolerance(boards, all.iter().any(Condition::blocks_writes));
     if boards.len() == 2 && all.iter().all(|one| !one.blocks_writes() && !one.is(conditions::BOARD_OFFLINE)) {

@@ -27,8 +27,8 @@ const REGISTRY: &[u8] = b"/_etcd/registry/";
 /// `services/web/kitchen` is written by the board kitchen.
 const SERVICES: &[u8] = b"services/";
 
-/// A lease of this length without keys is one on which this board has kept its services, or ends before the board has joined.
-const BRIEF_S: i64 = 30;
+/// A lease of this length without keys is one on which this board has kept its devices or services, or ends before the board has joined.
+const BRIEF_S: i64 = 60;
 
 const SLICE: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };
 

@@ -10,7 +10,7 @@ use super::{Core, is_due};
 use crate::{
     autopilot::span,
     rpc::{Condition, conditions},
-    types::{Index, NodeId, notes::NO_LEADER, scaled},
+    types::{NodeId, notes::NO_LEADER, scaled},
 };
 
 /// A follower that applies none of the committed entries for this long is stalled. A healthy SD card pauses for a few seconds at most.
@@ -33,8 +33,8 @@ const FORMER_PEERS_MAX: usize = 16;
 pub(in crate::member) struct Health {
     /// Conditions that other components have reported, by code.
     pub(in crate::member) reported: BTreeMap<String, Condition>,
-    /// The applied index, and since when later entries have been waiting.
-    waiting: Option<(Index, Instant)>,
+    /// The applied index or the number of received records, and since when the next one has been due.
+    waiting: Option<(u64, Instant)>,
     is_stalled: bool,
     slow_score: u32,
     last_slow_sync: Option<(Instant, Duration)>,
@@ -58,10 +58,8 @@ impl Health {
         let (_, took) =
             self.last_slow_sync.filter(|(at, _)| self.slow_score >= SLOW_SCORE && at.elapsed() < SLOW_FOR)?;
         let details = format!("the disk is slow, and a sync takes {} ms", took.as_millis());
-        Some(
-            conditions::DISK_SLOW
-                .with(details, "stop other programs that write to it, or replace the SD card"),
-        )
+        let fix = "stop other programs that write to it, or replace the SD card";
+        Some(conditions::DISK_SLOW.with(details, fix))
     }
 
     fn former_peer(&self) -> Option<Condition> {
@@ -93,9 +91,9 @@ impl Core {
     /// Called at each tick.
     pub(super) fn check_health(&mut self, now: Instant) {
         let (applied, node, health) = (self.positions.applied, self.replica.node(), &mut self.health);
-        let is_behind = applied < node.heard_commit() && node.leader().is_some() && !node.is_catching_up();
-        health.waiting = is_behind
-            .then(|| health.waiting.filter(|(index, _)| *index == applied).unwrap_or((applied, now)));
+        let behind = (applied < node.heard_commit() && !node.is_catching_up()).then_some(applied.0);
+        let at = self.transfers.received().or(behind).filter(|_| node.leader().is_some());
+        health.waiting = at.map(|at| health.waiting.filter(|(last, _)| *last == at).unwrap_or((at, now)));
         health.is_stalled =
             health.waiting.is_some_and(|(_, since)| is_due(Some(since), scaled(STALLED_AFTER), now));
         health.former_peers.retain(|_, (at, _)| !is_due(Some(*at), FORMER_PEER_FOR, now));
@@ -112,10 +110,8 @@ impl Core {
         if peers.len() >= FORMER_PEERS_MAX {
             peers.pop_first();
         }
-        if peers
-            .insert(address, (Instant::now(), has_leader))
-            .is_none_or(|(_, had_leader)| has_leader && !had_leader)
-        {
+        let before = peers.insert(address, (Instant::now(), has_leader));
+        if before.is_none_or(|(_, had_leader)| has_leader && !had_leader) {
             self.health.former_peer().iter().for_each(|condition| log::error!("{condition}"));
         }
     }

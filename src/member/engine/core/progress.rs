@@ -30,6 +30,13 @@ pub(super) struct Transfers {
     stuck: Option<Condition>,
 }
 
+impl Transfers {
+    /// The number of records so far, while this member is receiving the store.
+    pub(super) fn received(&self) -> Option<u64> {
+        self.here.map(|moving| moving.records)
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Moving {
     begun: Instant,
