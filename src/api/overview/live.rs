@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    services::{Instance, of_key},
-    store::Record,
-};
+use crate::services::Instance;
+#[cfg(feature = "page")]
+use crate::{services::of_key, store::Record};
 
 /// `instance` is null for one that is gone.
+#[cfg(feature = "page")]
 pub(in crate::api) fn service(record: &Record<'_>) -> Option<Value> {
     let (service, board) = of_key(record.key)?;
     Some(instance(service, board, Instance::parse(record.value).filter(|_| !record.tombstone)))
@@ -45,6 +45,8 @@ pub(in crate::api) fn lines(board: &str, house: &crate::device::House) -> Value 
 
 #[cfg(test)]
 mod tests {
+    #![cfg(feature = "page")]
+
     use super::*;
     use crate::types::{KeyRev, LeaseId, Revision};
 
