@@ -45,11 +45,10 @@ pub(in crate::api) fn lines(board: &str, house: &crate::device::House) -> Value 
 
 #[cfg(test)]
 mod tests {
-    #![cfg(feature = "page")]
-
     use super::*;
     use crate::types::{KeyRev, LeaseId, Revision};
 
+    #[cfg(feature = "page")]
     fn told(key: &str, value: &str) -> String {
         let record = Record {
             rev: KeyRev::end_of(Revision(7)),
@@ -63,6 +62,7 @@ mod tests {
         service(&record).map_or(String::new(), |value| value.to_string())
     }
 
+    #[cfg(feature = "page")]
     #[test]
     fn services() {
         let bad = r#"{"addresses":["10.0.0.7"],"port":80,"healthy":false,"error":"<b>refused</b>"}"#;
