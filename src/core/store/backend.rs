@@ -1,6 +1,6 @@
 //! What the store needs of a database: tables of ordered bytes, consistent views, and one synced transaction at a time.
 //!
-//! There are two: LMDB (`lmdb`), and one in memory for tests (`twin`).
+//! There are two: LMDB (`lmdb`), and one in memory for tests (`tests/support/twin.rs`).
 //!
 //! Not here: what the bytes mean.
 

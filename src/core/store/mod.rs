@@ -50,7 +50,9 @@ mod sorted;
 mod state;
 mod tally;
 mod transfer;
+// Compiled here because unit tests of both packages use it.
 #[cfg(feature = "testing")]
+#[path = "../../../tests/support/twin.rs"]
 mod twin;
 mod txn;
 mod unfinished;

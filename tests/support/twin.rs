@@ -3,6 +3,8 @@
 //!
 //! A handle is cheap to clone, and all clones are one database. To simulate a crash, drop the store and open another one with a
 //! handle: commits are atomic, so exactly the committed data is left.
+//!
+//! `solder-core` compiles this file as `store::twin` when its `testing` feature is on.
 
 use std::{
     collections::BTreeMap,
