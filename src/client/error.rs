@@ -1,15 +1,16 @@
 //! Why a call failed.
 
-use std::fmt;
-
 /// The error of a call without a response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// The server's error: a gRPC code and etcd's text.
+    #[error("{message}")]
     Refused { code: u32, message: String },
     /// No endpoint could be connected to, so nothing was sent. Each endpoint with its reason.
+    #[error("cannot connect to {}", list_attempts(.0))]
     Unreachable(Vec<(String, String)>),
     /// The connection broke, or the response was invalid.
+    #[error("the connection to {endpoint} failed: {what}{}", if *unknown { OUTCOME_UNKNOWN } else { "" })]
     Broken {
         endpoint: String,
         what: String,
@@ -17,9 +18,18 @@ pub enum ClientError {
         unknown: bool,
     },
     /// No response in time. A write may have taken effect, or may still do so.
+    // The text is etcdctl's.
+    #[error("context deadline exceeded")]
     DeadlineExceeded,
     /// The response is larger than the limit.
+    #[error("the answer is larger than {bytes_max} bytes: ask for less at once, with a limit")]
     TooLarge { bytes_max: usize },
+}
+
+const OUTCOME_UNKNOWN: &str = ": whether the request took effect is not known";
+
+fn list_attempts(attempts: &[(String, String)]) -> String {
+    attempts.iter().map(|(endpoint, reason)| format!("{endpoint} ({reason})")).collect::<Vec<_>>().join(", ")
 }
 
 impl ClientError {
@@ -42,29 +52,3 @@ impl ClientError {
         }
     }
 }
-
-impl fmt::Display for ClientError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ClientError::Refused { message, .. } => f.write_str(message),
-            ClientError::Unreachable(tried) => {
-                let tried = tried.iter().map(|(endpoint, reason)| format!("{endpoint} ({reason})"));
-                write!(f, "cannot connect to {}", tried.collect::<Vec<_>>().join(", "))
-            }
-            ClientError::Broken { endpoint, what, unknown: false } => {
-                write!(f, "the connection to {endpoint} failed: {what}")
-            }
-            ClientError::Broken { endpoint, what, unknown: true } => write!(
-                f,
-                "the connection to {endpoint} failed: {what}: whether the request took effect is not known"
-            ),
-            // etcdctl's text.
-            ClientError::DeadlineExceeded => f.write_str("context deadline exceeded"),
-            ClientError::TooLarge { bytes_max } => {
-                write!(f, "the answer is larger than {bytes_max} bytes: ask for less at once, with a limit")
-            }
-        }
-    }
-}
-
-impl std::error::Error for ClientError {}

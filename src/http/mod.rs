@@ -14,8 +14,6 @@
 //!
 //! Not here: etcd's API, JSON, locks, and threads but for one that computes TLS handshakes (`tls`).
 
-use std::fmt;
-
 mod answer;
 mod body;
 mod connection;
@@ -57,31 +55,20 @@ pub use websocket::WebSocket;
 pub struct Closed;
 
 /// Why a body cannot be read. Unless the client is gone, the handler sends a response, and the connection is closed afterwards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// 413.
-    TooLarge {
-        bytes_max: usize,
-    },
+    #[error("the body has more than {bytes_max} bytes")]
+    TooLarge { bytes_max: usize },
     /// 400: the chunks are malformed.
+    #[error("the chunks of the body are malformed")]
     Malformed,
     /// 503: the bodies of other requests take all the memory. Trying again later may work.
+    #[error("too many requests have large bodies: try again later")]
     Busy,
+    #[error("the connection is closed")]
     Closed,
 }
-
-impl fmt::Display for BodyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BodyError::TooLarge { bytes_max } => write!(f, "the body has more than {bytes_max} bytes"),
-            BodyError::Malformed => f.write_str("the chunks of the body are malformed"),
-            BodyError::Busy => f.write_str("too many requests have large bodies: try again later"),
-            BodyError::Closed => f.write_str("the connection is closed"),
-        }
-    }
-}
-
-impl std::error::Error for BodyError {}
 
 /// Handles requests.
 #[allow(async_fn_in_trait)]

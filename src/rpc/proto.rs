@@ -3,8 +3,6 @@
 //! Written as protoc's own writers do: fields in the order of their numbers, and none that is zero, except in a list or a oneof. Read in
 //! any order; unknown fields are skipped.
 
-use std::fmt;
-
 use super::Message;
 
 /// The value of one field. Every field of etcd's messages is one of the two.
@@ -35,32 +33,23 @@ const DEPTH_MAX: u8 = 128;
 pub(super) const ITEM: u32 = 0;
 
 /// Why bytes are not a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// They end within a field.
+    #[error("unexpected EOF")]
     Cut,
     /// A field has a type that is not its own.
+    #[error("proto: wrong wireType")]
     WrongType,
     /// A number has more than 64 bits.
+    #[error("proto: integer overflow")]
     Overflow,
     /// A text is not UTF-8.
+    #[error("proto: a string field contains invalid UTF-8")]
     Text,
+    #[error("proto: the messages are nested too deeply")]
     TooDeep,
 }
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Malformed::Cut => "unexpected EOF",
-            Malformed::WrongType => "proto: wrong wireType",
-            Malformed::Overflow => "proto: integer overflow",
-            Malformed::Text => "proto: a string field contains invalid UTF-8",
-            Malformed::TooDeep => "proto: the messages are nested too deeply",
-        })
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 pub fn decode<M: Message>(bytes: &[u8]) -> Result<M, Malformed> {
     let mut message = M::default();

@@ -1,6 +1,6 @@
 //! Decodes JSON documents.
 
-use std::{fmt, marker::PhantomData};
+use std::marker::PhantomData;
 
 use serde_json::{Deserializer, error::Category};
 
@@ -8,16 +8,9 @@ use super::{Message, Value, message::Slot};
 use serde::de::DeserializeSeed;
 
 /// Why a document is not a message. The text is close to protobuf-go's.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct ParseError(String);
-
-impl fmt::Display for ParseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ParseError {}
 
 impl ParseError {
     fn of(error: &serde_json::Error) -> ParseError {

@@ -1,7 +1,5 @@
 //! Reconciles log and store after a restart.
 
-use std::fmt;
-
 use crate::{
     raft::Restored,
     store::Store,
@@ -33,25 +31,16 @@ pub struct Boot {
 }
 
 /// The log begins after the end of the store, so the entries between them are lost.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the store ends at entry {applied} but the log begins after {log_start}: what lies between is in neither. \
+     Was one of the two directories restored from a copy? Restore both from one snapshot, or rejoin from the \
+     cluster's other members"
+)]
 pub struct Gap {
     pub applied: EntryId,
     pub log_start: EntryId,
 }
-
-impl fmt::Display for Gap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Gap { applied, log_start } = self;
-        write!(
-            f,
-            "the store ends at entry {applied} but the log begins after {log_start}: what lies between is in neither. \
-             Was one of the two directories restored from a copy? Restore both from one snapshot, or rejoin from the \
-             cluster's other members"
-        )
-    }
-}
-
-impl std::error::Error for Gap {}
 
 /// Called at every start. If the log's entry at the end of the store has the store's term, the entries after it are kept.
 /// Otherwise the log is from before the store caught up, and is begun anew there.

@@ -24,7 +24,7 @@
 //! Requests have etcd's fields and meaning. Fields that do not concern the store (`serializable`, `physical`) are handled before
 //! a command is made.
 
-use std::{cell::Cell, fmt};
+use std::cell::Cell;
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 
@@ -338,37 +338,21 @@ impl Command {
 }
 
 /// Why bytes are no command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
+    #[error("a command without bytes")]
     Empty,
+    #[error("a command of format {0}, this build knows up to {WITH_REVISION}: install the newer build")]
     Version(u8),
     /// A kind of a later level, by its number.
+    #[error("a command of kind {0}, and this build knows none above level {level}: install the build that the other \
+         members run", level = Command::level_known())]
     Kind(u32),
+    #[error("a command that cannot be read: {0}")]
     Malformed(postcard::Error),
+    #[error("a command with bytes behind its end")]
     Trailing,
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("a command without bytes"),
-            Self::Version(version) => write!(
-                f,
-                "a command of format {version}, this build knows up to {WITH_REVISION}: install the newer build"
-            ),
-            Self::Kind(kind) => write!(
-                f,
-                "a command of kind {kind}, and this build knows none above level {}: install the build that the other \
-                 members run",
-                Command::level_known()
-            ),
-            Self::Malformed(error) => write!(f, "a command that cannot be read: {error}"),
-            Self::Trailing => f.write_str("a command with bytes behind its end"),
-        }
-    }
-}
-
-impl std::error::Error for DecodeError {}
 
 /// The number of the variant, which comes first.
 fn kind(body: &[u8]) -> u32 {

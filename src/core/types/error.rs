@@ -5,166 +5,120 @@ use std::fmt;
 use super::{AuthError, NodeId, Revision, limits};
 
 /// Why a request was refused. It is returned to the client, and never ends a process.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
+    #[error("etcdserver: key is not provided")]
     EmptyKey,
     /// The keys belong to the cluster itself; see `private`.
+    #[error(
+        "etcdserver: permission denied: keys under /_solder/ belong to the cluster itself: `solder invite --list` shows \
+         invitations, `solder invite --revoke` ends them"
+    )]
     PrivateKeys,
-    KeyTooLong {
-        bytes: usize,
-    },
+    #[error("etcdserver: key is too long ({bytes} bytes, limit {})", limits::KEY_BYTES_MAX)]
+    KeyTooLong { bytes: usize },
+    #[error("etcdserver: key not found")]
     KeyNotFound,
+    #[error("etcdserver: value is provided")]
     ValueProvided,
+    #[error("etcdserver: lease is provided")]
     LeaseProvided,
+    #[error("etcdserver: too many operations in txn request")]
     TooManyOps,
+    #[error("etcdserver: duplicate key given in txn request")]
     DuplicateKey,
     /// The requested revision is below the compacted one, which is named here.
+    #[error("etcdserver: mvcc: required revision has been compacted")]
     Compacted(Revision),
+    #[error("etcdserver: mvcc: required revision is a future revision")]
     FutureRevision,
+    #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
+    #[error("etcdserver: corrupt cluster")]
     Corrupt,
+    #[error("etcdserver: requested lease not found")]
     LeaseNotFound,
+    #[error("etcdserver: lease already exists")]
     LeaseExists,
+    #[error("etcdserver: too large lease TTL")]
     LeaseTtlTooLarge,
+    #[error("etcdserver: too many leases (limit {}): revoke some", limits::LEASES_MAX)]
     TooManyLeases,
+    #[error("etcdserver: too many alarms (limit {}): deactivate some", limits::ALARMS_MAX)]
     TooManyAlarms,
+    #[error("etcdserver: too many requests")]
     TooManyRequests,
+    #[error("etcdserver: request is too large")]
     RequestTooLarge,
     /// This member is catching up, so its content is between two states. Another one may answer (gRPC: unavailable).
+    #[error("etcdserver: not capable: this member is catching up: ask another one")]
     NotReady,
     /// This member is a learner: its data may be old, so clients must not rely on it.
+    #[error("etcdserver: rpc not supported for learner")]
     IsLearner,
     /// The build of some member does not know this kind of command yet.
+    #[error("etcdserver: not capable: a member's build does not know this yet: upgrade it first")]
     NotCapable,
+    #[error("etcdserver: no leader")]
     NoLeader,
+    #[error("etcdserver: not leader")]
     NotLeader,
+    #[error("etcdserver: leader changed")]
     LeaderChanged,
+    #[error("etcdserver: request timed out")]
     Timeout,
+    #[error("etcdserver: member not found")]
     MemberNotFound,
+    #[error("etcdserver: member ID already exist")]
     MemberExists,
+    #[error("etcdserver: Peer URLs already exists")]
     PeerUrlExists,
     /// Another member has this name.
+    #[error("etcdserver: another member has that name already")]
     NameTaken,
     /// Members are identified by keys, so adding one by its id alone is not possible.
+    #[error(
+        "the members of this cluster identify each other by TLS keys, and `member add` knows none of the new board: \
+         start that board with a URL of `solder invite` instead"
+    )]
     KnownByKeys,
+    #[error("etcdserver: too many learner members in cluster")]
     TooManyLearners,
     /// A member is not connected that may be needed for a majority.
+    #[error("etcdserver: unhealthy cluster")]
     UnhealthyCluster,
+    #[error("etcdserver: member {0} was removed for good: add the board under a new id")]
     MemberRemoved(NodeId),
+    #[error("etcdserver: can only promote a learner member")]
     NotLearner,
+    #[error("etcdserver: can only promote a learner member which is in sync with leader")]
     LearnerNotReady,
     /// Another change of the members is under way, or the leader has not committed in its term yet.
+    #[error("etcdserver: another membership change is under way: try again when it is done")]
     MembershipBusy,
+    #[error("etcdserver: bad leader transferee")]
     BadLeaderTransferee,
     /// It is unknown which member leads next.
+    #[error("etcdserver: request timed out, leader transfer took too long")]
     TransferTimeout,
     /// In milliseconds.
-    BadTimeouts {
-        heartbeat: u32,
-        election: u32,
-    },
+    #[error(fmt = bad_timeouts)]
+    BadTimeouts { heartbeat: u32, election: u32 },
     /// A setting of the cluster.
-    OutOfRange {
-        name: &'static str,
-        given: u32,
-        least: u32,
-        most: u32,
-    },
+    #[error("{name} is {given}, and can be {least} to {most}")]
+    OutOfRange { name: &'static str, given: u32, least: u32, most: u32 },
     /// The cluster is not being formed, or no longer.
+    #[error("this cluster is not waiting for boards: it is founded, or is about to be")]
     Founded,
     /// The cluster is being formed by `size` boards, and `missing` of them have not joined yet.
-    Founding {
-        missing: u32,
-        size: u32,
-    },
+    #[error("etcdserver: not ready: waiting for {missing} more of {size} boards")]
+    Founding { missing: u32, size: u32 },
     /// The change would leave no voter.
+    #[error("etcdserver: re-configuration failed due to not enough started members")]
     NotEnoughStartedMembers,
     /// Refused because of users, roles and permissions.
-    Auth(AuthError),
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Auth(error) => error.fmt(f),
-            Self::EmptyKey => f.write_str("etcdserver: key is not provided"),
-            Self::PrivateKeys => f.write_str(
-                "etcdserver: permission denied: keys under /_solder/ belong to the cluster itself: `solder invite --list` shows \
-                 invitations, `solder invite --revoke` ends them",
-            ),
-            Self::KeyTooLong { bytes } => {
-                write!(f, "etcdserver: key is too long ({bytes} bytes, limit {})", limits::KEY_BYTES_MAX)
-            }
-            Self::KeyNotFound => f.write_str("etcdserver: key not found"),
-            Self::ValueProvided => f.write_str("etcdserver: value is provided"),
-            Self::LeaseProvided => f.write_str("etcdserver: lease is provided"),
-            Self::TooManyOps => f.write_str("etcdserver: too many operations in txn request"),
-            Self::DuplicateKey => f.write_str("etcdserver: duplicate key given in txn request"),
-            Self::Compacted(_) => f.write_str("etcdserver: mvcc: required revision has been compacted"),
-            Self::FutureRevision => f.write_str("etcdserver: mvcc: required revision is a future revision"),
-            Self::NoSpace => f.write_str("etcdserver: mvcc: database space exceeded"),
-            Self::Corrupt => f.write_str("etcdserver: corrupt cluster"),
-            Self::LeaseNotFound => f.write_str("etcdserver: requested lease not found"),
-            Self::LeaseExists => f.write_str("etcdserver: lease already exists"),
-            Self::LeaseTtlTooLarge => f.write_str("etcdserver: too large lease TTL"),
-            Self::TooManyLeases => {
-                write!(f, "etcdserver: too many leases (limit {}): revoke some", limits::LEASES_MAX)
-            }
-            Self::TooManyAlarms => {
-                write!(f, "etcdserver: too many alarms (limit {}): deactivate some", limits::ALARMS_MAX)
-            }
-            Self::TooManyRequests => f.write_str("etcdserver: too many requests"),
-            Self::RequestTooLarge => f.write_str("etcdserver: request is too large"),
-            Self::NotReady => {
-                f.write_str("etcdserver: not capable: this member is catching up: ask another one")
-            }
-            Self::IsLearner => f.write_str("etcdserver: rpc not supported for learner"),
-            Self::NotCapable => f.write_str(
-                "etcdserver: not capable: a member's build does not know this yet: upgrade it first",
-            ),
-            Self::NoLeader => f.write_str("etcdserver: no leader"),
-            Self::NotLeader => f.write_str("etcdserver: not leader"),
-            Self::LeaderChanged => f.write_str("etcdserver: leader changed"),
-            Self::Timeout => f.write_str("etcdserver: request timed out"),
-            Self::MemberNotFound => f.write_str("etcdserver: member not found"),
-            Self::MemberExists => f.write_str("etcdserver: member ID already exist"),
-            Self::PeerUrlExists => f.write_str("etcdserver: Peer URLs already exists"),
-            Self::NameTaken => f.write_str("etcdserver: another member has that name already"),
-            Self::KnownByKeys => f.write_str(
-                "the members of this cluster identify each other by TLS keys, and `member add` knows none of the new board: \
-                 start that board with a URL of `solder invite` instead",
-            ),
-            Self::TooManyLearners => f.write_str("etcdserver: too many learner members in cluster"),
-            Self::UnhealthyCluster => f.write_str("etcdserver: unhealthy cluster"),
-            Self::MemberRemoved(id) => {
-                write!(f, "etcdserver: member {id} was removed for good: add the board under a new id")
-            }
-            Self::NotLearner => f.write_str("etcdserver: can only promote a learner member"),
-            Self::LearnerNotReady => {
-                f.write_str("etcdserver: can only promote a learner member which is in sync with leader")
-            }
-            Self::MembershipBusy => {
-                f.write_str("etcdserver: another membership change is under way: try again when it is done")
-            }
-            Self::BadLeaderTransferee => f.write_str("etcdserver: bad leader transferee"),
-            Self::TransferTimeout => {
-                f.write_str("etcdserver: request timed out, leader transfer took too long")
-            }
-            Self::BadTimeouts { heartbeat, election } => bad_timeouts(f, *heartbeat, *election),
-            Self::OutOfRange { name, given, least, most } => {
-                write!(f, "{name} is {given}, and can be {least} to {most}")
-            }
-            Self::Founded => {
-                f.write_str("this cluster is not waiting for boards: it is founded, or is about to be")
-            }
-            Self::Founding { missing, size } => {
-                write!(f, "etcdserver: not ready: waiting for {missing} more of {size} boards")
-            }
-            Self::NotEnoughStartedMembers => {
-                f.write_str("etcdserver: re-configuration failed due to not enough started members")
-            }
-        }
-    }
+    #[error(transparent)]
+    Auth(#[from] AuthError),
 }
 
 /// Is a member refused something because voters are missing, though the others have a leader?
@@ -184,7 +138,7 @@ pub fn explained(message: &str, why: &str) -> String {
 }
 
 /// etcd's texts about its flags.
-fn bad_timeouts(f: &mut fmt::Formatter<'_>, heartbeat: u32, election: u32) -> fmt::Result {
+fn bad_timeouts(&heartbeat: &u32, &election: &u32, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if heartbeat == 0 {
         return f.write_str("--heartbeat-interval must be >0 (set to 0ms)");
     }
@@ -203,14 +157,6 @@ fn bad_timeouts(f: &mut fmt::Formatter<'_>, heartbeat: u32, election: u32) -> fm
         "--election-timeout[{election}ms] should be at least as {} times as --heartbeat-interval[{heartbeat}ms]",
         limits::HEARTBEATS_AN_ELECTION
     )
-}
-
-impl std::error::Error for Error {}
-
-impl From<AuthError> for Error {
-    fn from(error: AuthError) -> Error {
-        Error::Auth(error)
-    }
 }
 
 #[cfg(test)]

@@ -107,59 +107,50 @@ pub enum AuthChange {
 }
 
 /// Why a request about users, or of a user, was refused. The texts are etcd's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
+    #[error("etcdserver: root user does not exist")]
     RootUserMissing,
+    #[error("etcdserver: root user does not have root role")]
     RootRoleMissing,
+    #[error("etcdserver: user name is empty")]
     UserNameEmpty,
+    #[error("etcdserver: user name already exists")]
     UserExists,
+    #[error("etcdserver: user name not found")]
     UserNotFound,
+    #[error("etcdserver: role name is empty")]
     RoleNameEmpty,
+    #[error("etcdserver: role name already exists")]
     RoleExists,
+    #[error("etcdserver: role name not found")]
     RoleNotFound,
+    #[error("etcdserver: role is not granted to the user")]
     RoleNotGranted,
+    #[error("etcdserver: permission not given")]
     PermissionNotGiven,
+    #[error("etcdserver: permission is not granted to the role")]
     PermissionNotGranted,
     /// The change would lock out root, or grants a range without keys.
+    #[error("etcdserver: invalid auth management")]
     InvalidChange,
+    #[error("etcdserver: authentication is not enabled")]
     NotEnabled,
+    #[error("etcdserver: authentication failed, invalid user ID or password")]
     WrongPassword,
     /// The user was added without a password.
+    #[error("auth: authentication failed, password was given for no password user")]
     NoPassword,
+    #[error("etcdserver: invalid auth token")]
     InvalidToken,
+    #[error("etcdserver: permission denied")]
     Denied,
     /// Users or roles have changed since the request was allowed.
+    #[error("etcdserver: revision of auth store is old")]
     OldRevision,
     /// Not of etcd: all users and roles together need more than `limits::USERS_BYTES_MAX`.
+    #[error("etcdserver: too many users and roles: their names, roles and ranges may have 256 KiB in all")]
     TooManyUsers,
-}
-
-impl fmt::Display for AuthError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::RootUserMissing => "etcdserver: root user does not exist",
-            Self::RootRoleMissing => "etcdserver: root user does not have root role",
-            Self::UserNameEmpty => "etcdserver: user name is empty",
-            Self::UserExists => "etcdserver: user name already exists",
-            Self::UserNotFound => "etcdserver: user name not found",
-            Self::RoleNameEmpty => "etcdserver: role name is empty",
-            Self::RoleExists => "etcdserver: role name already exists",
-            Self::RoleNotFound => "etcdserver: role name not found",
-            Self::RoleNotGranted => "etcdserver: role is not granted to the user",
-            Self::PermissionNotGiven => "etcdserver: permission not given",
-            Self::PermissionNotGranted => "etcdserver: permission is not granted to the role",
-            Self::InvalidChange => "etcdserver: invalid auth management",
-            Self::NotEnabled => "etcdserver: authentication is not enabled",
-            Self::WrongPassword => "etcdserver: authentication failed, invalid user ID or password",
-            Self::NoPassword => "auth: authentication failed, password was given for no password user",
-            Self::InvalidToken => "etcdserver: invalid auth token",
-            Self::Denied => "etcdserver: permission denied",
-            Self::OldRevision => "etcdserver: revision of auth store is old",
-            Self::TooManyUsers => {
-                "etcdserver: too many users and roles: their names, roles and ranges may have 256 KiB in all"
-            }
-        })
-    }
 }
 
 impl Default for AuthState {

@@ -1,6 +1,6 @@
 //! What can be wrong with this board's log. Each error names the place and what to do.
 
-use std::{fmt, io};
+use std::io;
 
 use crate::types::{ClusterId, Index, NodeId};
 
@@ -10,23 +10,53 @@ use super::{
 };
 
 /// All errors except `Full` are final: the process must end, and nothing more may be acknowledged.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
     /// There is no space for a segment, or to change one on a disk that copies on write. Nothing was written. The log works again
     /// once there is space.
+    #[error(
+        "no space for the log: {directory} needs {needed_bytes} bytes more ({reason}): free space on this \
+         board"
+    )]
     Full { directory: String, needed_bytes: u64, reason: String },
     /// The disk failed. After a failed write or sync it is unknown what is durable, so it is never retried.
+    #[error("{verb} {file} failed: {reason}: {}", io_advice(verb))]
     Io { verb: &'static str, file: String, reason: String },
     /// Something that was durable has changed since.
+    #[error(
+        "the log is damaged: {file} at offset {offset}: {what}: a member of a cluster is removed and joins \
+         again from its peers; a single board is offered `solder wal salvage DIR`"
+    )]
     Damaged { file: String, offset: u64, what: String },
     /// The log begins after the end of the store: the entries between them are lost.
+    #[error(
+        "the log in {directory} begins after entry {begins_after}, the store ends at {applied}: what is \
+         between is lost: a member of a cluster is removed and joins again from its peers; a single board \
+         is restored from a snapshot"
+    )]
     Gap { directory: String, begins_after: Index, applied: Index },
     /// There is no log, but the store has applied entries: votes may be lost.
+    #[error(
+        "there is no log in {directory}, but the store has applied entry {applied}: put the log back, or \
+         remove this member and let it join again"
+    )]
     Missing { directory: String, applied: Index },
     /// The log was written by a newer build.
+    #[error("{file} has format {version}, this build knows up to {VERSION}: install the newer build")]
     Version { file: String, version: u32 },
     /// The log belongs to another member or cluster.
+    #[error(
+        "{file} is the log of member {member} of cluster {cluster}: this data directory has been mixed up \
+         with another"
+    )]
     Foreign { file: String, cluster: ClusterId, member: NodeId },
+}
+
+fn io_advice(verb: &str) -> &'static str {
+    match verb {
+        "reading" | "listing" => "check the file's permissions, and the card",
+        _ => "what is on the disk is unknown now, check the card and start again",
+    }
 }
 
 impl WalError {
@@ -57,49 +87,3 @@ impl WalError {
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
-
-impl fmt::Display for WalError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Full { directory, needed_bytes, reason } => write!(
-                f,
-                "no space for the log: {directory} needs {needed_bytes} bytes more ({reason}): free space on this \
-                 board"
-            ),
-            Self::Io { verb: verb @ ("reading" | "listing"), file, reason } => {
-                write!(f, "{verb} {file} failed: {reason}: check the file's permissions, and the card")
-            }
-            Self::Io { verb, file, reason } => write!(
-                f,
-                "{verb} {file} failed: {reason}: what is on the disk is unknown now, check the card and start again"
-            ),
-            Self::Damaged { file, offset, what } => write!(
-                f,
-                "the log is damaged: {file} at offset {offset}: {what}: a member of a cluster is removed and joins \
-                 again from its peers; a single board is offered `solder wal salvage DIR`"
-            ),
-            Self::Gap { directory, begins_after, applied } => write!(
-                f,
-                "the log in {directory} begins after entry {begins_after}, the store ends at {applied}: what is \
-                 between is lost: a member of a cluster is removed and joins again from its peers; a single board \
-                 is restored from a snapshot"
-            ),
-            Self::Missing { directory, applied } => write!(
-                f,
-                "there is no log in {directory}, but the store has applied entry {applied}: put the log back, or \
-                 remove this member and let it join again"
-            ),
-            Self::Version { file, version } => write!(
-                f,
-                "{file} has format {version}, this build knows up to {VERSION}: install the newer build"
-            ),
-            Self::Foreign { file, cluster, member } => write!(
-                f,
-                "{file} is the log of member {member} of cluster {cluster}: this data directory has been mixed up \
-                 with another"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for WalError {}

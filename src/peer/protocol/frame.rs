@@ -95,29 +95,17 @@ pub enum Bye {
 }
 
 /// Why bytes are no frame. The connection can no longer be used, since the beginning of the next frame is unknown.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadFrame {
-    TooLong {
-        bytes: u32,
-        bytes_max: u32,
-    },
+    #[error("a frame of {bytes} bytes, where {bytes_max} are allowed")]
+    TooLong { bytes: u32, bytes_max: u32 },
+    #[error("a frame with a wrong checksum")]
     Checksum,
+    #[error("a frame that cannot be read: {0}")]
     Malformed(postcard::Error),
     /// There are bytes behind the payload's last field.
+    #[error("a frame with bytes behind its end")]
     Trailing,
-}
-
-impl fmt::Display for BadFrame {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BadFrame::TooLong { bytes, bytes_max } => {
-                write!(f, "a frame of {bytes} bytes, where {bytes_max} are allowed")
-            }
-            BadFrame::Checksum => f.write_str("a frame with a wrong checksum"),
-            BadFrame::Malformed(error) => write!(f, "a frame that cannot be read: {error}"),
-            BadFrame::Trailing => f.write_str("a frame with bytes behind its end"),
-        }
-    }
 }
 
 impl Frame {

@@ -271,27 +271,20 @@ impl Refusal {
 }
 
 /// Why bytes are no greeting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadGreeting {
     /// Another protocol, or none.
+    #[error("it does not speak the peer protocol")]
     Magic,
+    #[error("a greeting of {0} bytes")]
     Length(u16),
+    #[error("a greeting with a wrong checksum")]
     Checksum,
+    #[error("a greeting for the unknown purpose {0}")]
     Purpose(u8),
     /// The lowest version is above the highest.
+    #[error("a greeting without a version")]
     Versions,
-}
-
-impl fmt::Display for BadGreeting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BadGreeting::Magic => f.write_str("it does not speak the peer protocol"),
-            BadGreeting::Length(length) => write!(f, "a greeting of {length} bytes"),
-            BadGreeting::Checksum => f.write_str("a greeting with a wrong checksum"),
-            BadGreeting::Purpose(code) => write!(f, "a greeting for the unknown purpose {code}"),
-            BadGreeting::Versions => f.write_str("a greeting without a version"),
-        }
-    }
 }
 
 impl Greeting {

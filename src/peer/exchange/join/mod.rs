@@ -49,7 +49,8 @@ impl fmt::Debug for Pass {
 }
 
 /// Why there is no trustworthy answer. Each text is one line that says what is wrong and what to do.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub enum JoinError {
     /// There is no answer, or none about joining. A retry may help.
     Unreachable(String),
@@ -59,15 +60,4 @@ pub enum JoinError {
     NotProven(String),
     /// Joining this way will not work.
     Refused(String),
-}
-
-impl fmt::Display for JoinError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            JoinError::Unreachable(text)
-            | JoinError::WrongPin(text)
-            | JoinError::NotProven(text)
-            | JoinError::Refused(text) => f.write_str(text),
-        }
-    }
 }
