@@ -14,7 +14,8 @@ use crate::types::{from_hex, hex};
 pub const SECRET_BYTES: usize = 16;
 
 /// Chance makes it, so its hash reveals nothing about it, and need not be slow to compute.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug)]
+#[debug("Secret")]
 pub struct Secret(pub [u8; SECRET_BYTES]);
 
 impl Secret {
@@ -30,12 +31,6 @@ impl Secret {
 impl fmt::Display for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hex(self.0))
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
     }
 }
 

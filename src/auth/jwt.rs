@@ -1,7 +1,7 @@
 //! JSON Web Tokens as etcd has them: `{"username":"alice","revision":7,"exp":1793500000}`, signed. Every member that has the key can
 //! check one, so no member keeps them. `jsonwebtoken` reads and writes them, and leaves signatures to `ring`.
 
-use std::{fmt, sync::Once, time::Duration};
+use std::{sync::Once, time::Duration};
 
 use jsonwebtoken::{
     Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation,
@@ -23,7 +23,9 @@ use serde::{Deserialize, Serialize};
 use signature::{Signer, Verifier};
 
 /// The keys for tokens.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+// The keys must never appear in a log.
+#[debug("JwtKeys({method}, {ttl:?})")]
 pub struct JwtKeys {
     /// etcd's `sign-method`, such as ES256.
     pub method: String,
@@ -32,13 +34,6 @@ pub struct JwtKeys {
     /// The key itself, as ring has it. `None`: it follows from the private one.
     pub public: Option<Vec<u8>>,
     pub ttl: Duration,
-}
-
-/// Without the keys.
-impl fmt::Debug for JwtKeys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "JwtKeys({}, {:?})", self.method, self.ttl)
-    }
 }
 
 /// Makes and reads tokens.

@@ -1,7 +1,7 @@
 //! The bytes of a connection, plain or encrypted, and what a client needs for https.
 
 use std::{
-    fmt, io,
+    io,
     net::TcpStream,
     pin::Pin,
     sync::Arc,
@@ -16,17 +16,13 @@ use rustls::{CertificateError, ClientConfig, pki_types::ServerName};
 use crate::tls::{ClientCertificate, Trust, UNKNOWN_BOARD};
 
 /// How a client recognizes servers, and what it shows them.
+#[derive(derive_more::Debug)]
+// The secrets must never appear in a log.
+#[debug("Security")]
 pub struct Security {
     config: Arc<ClientConfig>,
     /// The header `Authorization`.
     authorization: Option<String>,
-}
-
-/// Without secrets.
-impl fmt::Debug for Security {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Security")
-    }
 }
 
 impl Security {

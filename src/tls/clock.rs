@@ -18,10 +18,7 @@
 //! A clock that is ahead makes valid certificates look expired. The board cannot detect that, so it does not guess: existing
 //! connections go on, and new ones are refused with both times in the message.
 
-use std::{
-    fmt,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::{pki_types::UnixTime, time_provider::TimeProvider};
 
@@ -30,7 +27,8 @@ use rustls::{pki_types::UnixTime, time_provider::TimeProvider};
 const RELEASED: Duration = Duration::from_secs(1_793_491_200);
 
 /// Reads the system's clock, or a test's. See the module.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("Clock({:?})", self.wall())]
 pub struct Clock(pub fn() -> SystemTime);
 
 /// For certificates without an end, which are valid at any time.
@@ -54,12 +52,6 @@ impl Clock {
 impl TimeProvider for Clock {
     fn current_time(&self) -> Option<UnixTime> {
         Some(self.now())
-    }
-}
-
-impl fmt::Debug for Clock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Clock({:?})", self.wall())
     }
 }
 

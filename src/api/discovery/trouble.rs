@@ -32,7 +32,9 @@ pub(super) struct Trouble {
 }
 
 /// Why a handler has failed.
+#[derive(derive_more::From)]
 pub(super) enum Fault {
+    #[from]
     Refused(Trouble),
     Closed,
 }
@@ -75,12 +77,6 @@ impl Trouble {
         exchange
             .reply(Head { status, content_type: "application/json", headers: &headers[..told] }, &body)
             .await
-    }
-}
-
-impl From<Trouble> for Fault {
-    fn from(trouble: Trouble) -> Fault {
-        Fault::Refused(trouble)
     }
 }
 

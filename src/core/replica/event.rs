@@ -1,7 +1,5 @@
 //! Everything that can happen to a member.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use super::{Question, Reply};
@@ -107,21 +105,16 @@ pub enum PeerMessage {
 }
 
 /// What a checksum covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display,
+)]
 pub enum DigestOf {
     /// Everything that was ever applied, up to this entry.
+    #[display("what was applied up to entry {_0}")]
     Applied(EntryId),
     /// All keys that can be read at `revision`.
+    #[display("the keys at revision {revision}")]
     Keys { revision: Revision, compacted: Revision },
-}
-
-impl fmt::Display for DigestOf {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DigestOf::Applied(entry) => write!(f, "what was applied up to entry {entry}"),
-            DigestOf::Keys { revision, .. } => write!(f, "the keys at revision {revision}"),
-        }
-    }
 }
 
 impl PeerMessage {

@@ -38,8 +38,11 @@ pub(super) struct Apply<'a> {
 }
 
 /// Why a command stopped: a rule refused it, this board failed, or it paused.
+#[derive(derive_more::From)]
 pub(super) enum Stop {
+    #[from]
     Refused(Error),
+    #[from]
     Broken(StoreError),
     Paused(Box<Unfinished>),
 }
@@ -48,18 +51,6 @@ pub(super) enum Stop {
 pub(super) enum Executed {
     Done(Outcome),
     Paused(Box<Unfinished>),
-}
-
-impl From<Error> for Stop {
-    fn from(error: Error) -> Stop {
-        Stop::Refused(error)
-    }
-}
-
-impl From<StoreError> for Stop {
-    fn from(error: StoreError) -> Stop {
-        Stop::Broken(error)
-    }
 }
 
 impl<'a> Apply<'a> {

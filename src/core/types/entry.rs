@@ -1,13 +1,14 @@
 //! The entries of the Raft log.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use super::{Bytes, Index, MembershipChange, NodeId, ProposalId, Term, limits};
 
 /// Identifies a log entry: if two logs have an entry with the same id, it is the same entry, and all before it are equal, too
 /// (Raft thesis 3.5: log matching).
+#[derive(derive_more::Debug, derive_more::Display)]
+#[debug("{self}")]
+#[display("{index}@{term}")]
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntryId {
     // The fields have the order that decides which log is more up to date (Raft thesis 3.6.1): last term first, then length.
@@ -18,19 +19,6 @@ pub struct EntryId {
 impl EntryId {
     pub const fn new(term: u64, index: u64) -> EntryId {
         EntryId { term: Term(term), index: Index(index) }
-    }
-}
-
-/// `index@term`, as in `17@3`.
-impl fmt::Display for EntryId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.index, self.term)
-    }
-}
-
-impl fmt::Debug for EntryId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

@@ -83,6 +83,9 @@ impl LeaseId {
 
 /// A change of a key: its revision, and its place among that revision's changes. etcd's `revision{main, sub}`. The order is that
 /// of the changes.
+#[derive(derive_more::Debug, derive_more::Display)]
+#[debug("{self}")]
+#[display("{main}.{sub}")]
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyRev {
     pub main: Revision,
@@ -110,36 +113,15 @@ impl KeyRev {
     }
 }
 
-impl fmt::Display for KeyRev {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.main.0, self.sub)
-    }
-}
-
-impl fmt::Debug for KeyRev {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
 /// Identifies a proposal (or a read), so that the proposing member recognizes it when it is applied. Unique over restarts: the
 /// upper 32 bits of `number` are random for each start, and the lower ones count.
+#[derive(derive_more::Debug, derive_more::Display)]
+#[debug("{self}")]
+#[display("{origin}/{number}")]
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProposalId {
     pub origin: NodeId,
     pub number: u64,
-}
-
-impl fmt::Display for ProposalId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.origin, self.number)
-    }
-}
-
-impl fmt::Debug for ProposalId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
 }
 
 #[cfg(test)]

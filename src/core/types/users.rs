@@ -8,10 +8,7 @@
 //!
 //! The rules and their order are etcd's (server/auth/store.go). Every change raises the auth revision, except for one: enabling.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -48,15 +45,10 @@ pub struct User {
 }
 
 /// bcrypt's text, such as `$2b$10$..`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+// The hash must never appear in a log.
+#[debug("PasswordHash")]
 pub struct PasswordHash(pub String);
-
-/// Never in a log.
-impl fmt::Debug for PasswordHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PasswordHash")
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permission {

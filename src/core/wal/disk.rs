@@ -5,19 +5,14 @@
 //!
 //! Not here: what the bytes mean.
 
-use std::{fmt, io};
+use std::io;
 
 use super::directory::NewSlot;
 
 /// A place for one segment: `00.seg`, `01.seg`, ...
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{_0:02}")]
 pub struct Slot(pub u16);
-
-impl fmt::Display for Slot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:02}", self.0)
-    }
-}
 
 /// Where segments are kept.
 pub trait Disk {

@@ -66,7 +66,8 @@ pub struct TornTail {
 }
 
 /// One of the two copies of a header was wrong, because the card is aging, or the power failed while it was written.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("one copy of a segment's header is not whole: {file} at offset {offset}")]
 pub struct RepairedHeader {
     pub file: String,
     pub offset: u64,
@@ -87,12 +88,6 @@ impl fmt::Display for TornTail {
             (Some(bytes), Some(records)) => write!(f, "{records} records, {bytes} bytes"),
             _ => f.write_str("its length is not known"),
         }
-    }
-}
-
-impl fmt::Display for RepairedHeader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "one copy of a segment's header is not whole: {} at offset {}", self.file, self.offset)
     }
 }
 

@@ -34,7 +34,9 @@ use crate::peer::{
 use super::{Greetings, Peer, PeerEvent, Shared, lane::Lane, read_greeting, session, write_greeting};
 
 /// Why an attempt failed.
+#[derive(derive_more::From)]
 pub(in crate::peer) enum Trouble {
+    #[from]
     Link(io::Error),
     Late,
     /// The peer learns the reason from its own attempts.
@@ -49,12 +51,6 @@ pub(in crate::peer) enum Trouble {
         reason: Refusal,
         text: String,
     },
-}
-
-impl From<io::Error> for Trouble {
-    fn from(error: io::Error) -> Trouble {
-        Trouble::Link(error)
-    }
 }
 
 impl Trouble {

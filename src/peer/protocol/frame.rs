@@ -15,7 +15,7 @@
 //! them only to peers that have greeted as only newer builds can. TLS detects errors and tampering by itself. The checksum is for
 //! plain TCP, where the checksum of TCP itself misses one error in 65 536.
 
-use std::{fmt, mem};
+use std::mem;
 
 use serde::{Deserialize, Serialize};
 
@@ -66,14 +66,9 @@ pub struct ListenerRequest {
 }
 
 /// The CA key: PKCS #8, DER. `Debug` does not show it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("CaKey({} bytes)", _0.len())]
 pub struct CaKey(pub Bytes);
-
-impl fmt::Debug for CaKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "CaKey({} bytes)", self.0.len())
-    }
-}
 
 /// Why one side ends a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -44,7 +44,7 @@
 //!
 //! The side that connected greets first. Bytes behind a greeting are read only after both greetings were checked.
 
-use std::{fmt, ops::RangeInclusive};
+use std::ops::RangeInclusive;
 
 use crate::{
     raft::Memory,
@@ -91,38 +91,31 @@ pub struct Greeting {
 
 /// What a connection is for.
 /// The order is a format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Purpose {
     /// For messages that must not wait: votes, heartbeats, appends of ordinary size.
+    #[display("urgent")]
     Urgent,
     /// For messages that may take their time: catching up, and single large entries.
+    #[display("bulk")]
     Bulk,
     /// A board that is no member yet asks for the members. See `exchange::member_query`.
+    #[display("asking")]
     Ask,
     /// A board that is no member yet wants to become one. See `exchange::join`.
+    #[display("joining")]
     Join,
     /// A voter asks another for the CA key. See `exchange::ca_key`.
+    #[display("authority")]
     CaKey,
     /// A member that renews its key asks for a certificate. See `exchange::certificate`.
+    #[display("certificate")]
     Certificate,
 }
 
 impl Purpose {
     /// The purposes of lasting connections between members.
     pub(in crate::peer) const LANES: [Purpose; 2] = [Purpose::Urgent, Purpose::Bulk];
-}
-
-impl fmt::Display for Purpose {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Purpose::Urgent => "urgent",
-            Purpose::Bulk => "bulk",
-            Purpose::Ask => "asking",
-            Purpose::Join => "joining",
-            Purpose::CaKey => "authority",
-            Purpose::Certificate => "certificate",
-        })
-    }
 }
 
 /// Why a connection is refused. The numbers are a format.

@@ -25,27 +25,20 @@
 mod member;
 mod newcomer;
 
-use std::fmt;
-
 use crate::types::Bytes;
 
 pub(in crate::peer) use self::member::Joining;
 pub use self::newcomer::{Joiner, Reached};
 
 /// The parts of a join URL that prove something.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Pass({token})")]
 pub struct Pass {
     /// Names the secret to the members. It is not secret itself.
     pub token: String,
     pub secret: [u8; 16],
     /// SHA-256 of the CA certificate. `None`: the URL was made before the CA existed.
     pub pin: Option<Bytes>,
-}
-
-impl fmt::Debug for Pass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Pass({})", self.token)
-    }
 }
 
 /// Why there is no trustworthy answer. Each text is one line that says what is wrong and what to do.
