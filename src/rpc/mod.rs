@@ -50,64 +50,22 @@ mod tests;
 mod watch;
 mod write;
 
-pub use access::{
-    AccessEndRequest, AccessEndResponse, AccessListRequest, AccessListResponse, AccessNewRequest,
-    AccessNewResponse, AccessOwnRequest, AccessOwnResponse, AccessRevokeRequest, AccessRevokeResponse,
-    AccessStatus, WireEnds,
-};
-pub use auth::{
-    AuthChangeResponse, AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest,
-    AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleGrantPermissionRequest, AuthRoleListRequest,
-    AuthRoleListResponse, AuthRoleRevokePermissionRequest, AuthStatusRequest, AuthStatusResponse,
-    AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
-    AuthUserGetResponse, AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserListResponse,
-    AuthUserRevokeRoleRequest, AuthenticateRequest, AuthenticateResponse, Permission, UserAddOptions,
-};
+pub use access::*;
+pub use auth::*;
 pub use bytes::{base64, base64_pieces};
 pub use call::{Call, Kind, StreamCall, Target, service};
-pub use cluster::{
-    ClusterPositionsRequest, ClusterPositionsResponse, ClusterRolesRequest, ClusterRolesResponse,
-    ClusterSetRequest, ClusterSettingsRequest, ClusterSettingsResponse, KnownMember, KnownMembersResponse,
-    Member, MemberAddRequest, MemberAddResponse, MemberEndRequest, MemberEndResponse, MemberListRequest,
-    MemberListResponse, MemberPosition, MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest,
-    MemberRemoveResponse, MemberRenewKeyOfRequest, MemberRenewKeyRequest, MemberRenewKeyResponse, MemberRole,
-    MemberUpdateRequest, MemberUpdateResponse, UnreachedMember,
-};
+pub use cluster::*;
 pub use conditions::{Condition, ConditionsRequest, ConditionsResponse};
-pub use enums::{
-    AlarmAction, AlarmType, CompareResult, CompareTarget, DowngradeAction, EventType, FilterType,
-    PermissionType, ServingStatus, SortOrder, SortTarget,
-};
+pub use enums::*;
 pub use failure::{Failure, StreamMessage};
 pub use health::{HealthCheckRequest, HealthCheckResponse};
-pub use invite::{
-    InviteListRequest, InviteListResponse, InviteRequest, InviteResponse, InviteRevokeRequest,
-    InviteRevokeResponse, InviteStatus,
-};
-pub use kv::{
-    CompactionRequest, CompactionResponse, Compare, CompareOperand, DeleteRangeRequest, DeleteRangeResponse,
-    KeyValue, KeyValueAt, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
-    ResponseOp, TxnRequest, TxnResponse,
-};
-pub use lease::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
-    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse,
-};
-pub use lock::{
-    CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, LockRequest, LockResponse,
-    ProclaimRequest, ProclaimResponse, ResignRequest, ResignResponse, UnlockRequest, UnlockResponse,
-};
-pub use maintenance::{
-    AlarmMember, AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeRequest,
-    DowngradeResponse, FullSnapshotRequest, HashKVRequest, HashKVResponse, HashRequest, HashResponse,
-    MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
-    Wear,
-};
+pub use invite::*;
+pub use kv::*;
+pub use lease::*;
+pub use lock::*;
+pub use maintenance::*;
 pub(crate) use message::with_item_limit;
 pub use message::{Form, Message, Value};
 pub use read::{Documents, ParseError, decode};
-pub use watch::{
-    Event, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-};
+pub use watch::*;
 pub use write::{encode, encode_as, encode_into, integer, key, member, text};
