@@ -36,17 +36,17 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
     if api.member.users().is_enabled {
         // Boxed, like all that few calls need: the memory of a call is reserved when it begins.
         return Box::pin(async move {
-            let api = api.for_client(grpc.requester().peer());
-            let caller = api.identify(&route, &grpc.requester()).await;
+            let api = api.for_client(grpc.stream.requester().peer());
+            let caller = api.identify(&route, &grpc.stream.requester()).await;
             serve_while_valid(&api, row, &caller, &mut grpc).await
         })
         .await;
     }
-    match api.caller(&route, &grpc.requester()) {
+    match api.caller(&route, &grpc.stream.requester()) {
         Ok(Caller::Open) => api.call_by_grpc(row, &Caller::Open, &mut grpc).await,
         Ok(caller) => Box::pin(serve_while_valid(api, row, &caller, &mut grpc)).await,
         // With the other text, etcd's clients try a hundred times more, also without a password that they could try.
-        Err(_) if authorization(&grpc.requester()).is_none() => {
+        Err(_) if authorization(&grpc.stream.requester()).is_none() => {
             grpc.end(Err(&AuthError::UserNameEmpty.into()))
         }
         Err(refusal) => grpc.end(Err(&refusal)),
@@ -70,7 +70,7 @@ async fn serve_while_valid(
     match api.while_valid(caller, row.is_decided_once(), serving).await {
         Some(done) => done,
         // What has begun must not look complete.
-        None if grpc.is_answered() => Err(Closed),
+        None if grpc.stream.is_started() => Err(Closed),
         None => grpc.end(Err(&Refusal::no_credential(true))),
     }
 }

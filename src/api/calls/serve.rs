@@ -4,7 +4,7 @@ use futures_lite::future;
 
 use super::{Row, Serve, ServeInto, ServeStream, Server, Serving, Stream, Unary, counters::Running};
 #[cfg(feature = "grpc")]
-use crate::api::forms::{Grpc, Unread};
+use crate::api::forms::Grpc;
 use crate::{
     api::{
         Api,
@@ -110,7 +110,7 @@ impl Api {
         caller: &Caller,
         grpc: &mut Grpc<'_>,
     ) -> Result<(), Closed> {
-        let ending = match Ending::of(&grpc.requester()) {
+        let ending = match Ending::of(&grpc.stream.requester()) {
             Ok(ending) => ending,
             Err(refusal) => return grpc.end(Err(&refusal)),
         };
@@ -124,7 +124,7 @@ impl Api {
         match row.server {
             Server::Unary(serve) => Box::pin(request.by_grpc(serve, grpc)).await,
             Server::Stream(serve) => {
-                grpc.forget_headers();
+                grpc.stream.forget_headers();
                 Box::pin(request.stream(serve, Lines::grpc(grpc))).await
             }
         }
@@ -186,17 +186,17 @@ impl Request<'_> {
     #[cfg(feature = "grpc")]
     async fn by_grpc(self, serve: Unary, grpc: &mut Grpc<'_>) -> Result<(), Closed> {
         match grpc.receive().await {
-            Ok(None) if grpc.is_stopping() => {
+            Ok(None) if grpc.stream.is_stopping() => {
                 self.running.end(Refusal::STOPPED.code);
                 grpc.end(Err(&Refusal::STOPPED))
             }
             // A request without a message is one without any field.
             Ok(body) => self.answer(serve, body.unwrap_or_default(), Answer::grpc(grpc)).await,
-            Err(Unread::Refused(refusal)) => {
+            Err(Fault::Refused(refusal)) => {
                 self.running.end(refusal.code);
                 grpc.end(Err(&refusal))
             }
-            Err(Unread::Closed) => Err(Closed),
+            Err(Fault::Closed) => Err(Closed),
         }
     }
 

@@ -106,8 +106,8 @@ impl<'w, 'x> Answer<'w, 'x> {
             }
             #[cfg(feature = "grpc")]
             Wire::Grpc(grpc) => {
-                grpc.ended().await;
-                grpc.is_stopping()
+                grpc.stream.ended().await;
+                grpc.stream.is_stopping()
             }
         };
         if is_stopping { End::Server } else { End::Client }
@@ -192,7 +192,7 @@ impl<'w, 'x> Answer<'w, 'x> {
                         grpc.part(self.out).await?;
                         grpc.end(Ok(()))
                     }
-                    Err(Fault::Refused(refusal)) if !grpc.is_answered() => grpc.end(Err(&refusal)),
+                    Err(Fault::Refused(refusal)) if !grpc.stream.is_started() => grpc.end(Err(&refusal)),
                     Err(Fault::Refused(_) | Fault::Closed) => Err(Closed),
                 };
             }

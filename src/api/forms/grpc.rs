@@ -11,10 +11,10 @@ use std::{borrow::Cow, fmt::Write, io::Read as _, rc::Rc};
 use bytes::{Buf, Bytes};
 use flate2::bufread::MultiGzDecoder;
 
-use super::errors::{Code, Refusal, status};
+use super::errors::{Code, Fault, Refusal, status};
 use crate::{
     budget::Share,
-    http::{BodyError, Closed, Pace, Requester, Room, Stream},
+    http::{BodyError, Closed, Pace, Stream},
     rpc::{Message, proto::Writer},
 };
 
@@ -28,7 +28,7 @@ const TYPE: (&str, &str) = ("content-type", "application/grpc");
 
 /// A call by gRPC.
 pub(in crate::api) struct Grpc<'s> {
-    stream: &'s mut Stream,
+    pub(in crate::api) stream: &'s mut Stream,
     /// The largest message that is accepted.
     bytes_max: usize,
     /// The header `grpc-encoding`, unless it is `identity`.
@@ -42,18 +42,6 @@ pub(in crate::api) struct Grpc<'s> {
     pace: Pace,
 }
 
-/// How a message is refused, and the client with it.
-pub(in crate::api) enum Unread {
-    Refused(Refusal),
-    Closed,
-}
-
-impl From<Closed> for Unread {
-    fn from(_: Closed) -> Unread {
-        Unread::Closed
-    }
-}
-
 impl<'s> Grpc<'s> {
     pub(in crate::api) fn new(stream: &'s mut Stream, bytes_max: usize) -> Grpc<'s> {
         let (ahead, prefix, length, message, pace) = Default::default();
@@ -62,26 +50,8 @@ impl<'s> Grpc<'s> {
         Grpc { stream, bytes_max, encoding, ahead, prefix, length, message, pace }
     }
 
-    pub(in crate::api) fn requester(&self) -> Requester<'_> {
-        self.stream.requester()
-    }
-
-    /// See [`Stream::forget_headers`].
-    pub(in crate::api) fn forget_headers(&mut self) {
-        self.stream.forget_headers();
-    }
-
-    pub(in crate::api) fn room(&self) -> Room {
-        self.stream.room()
-    }
-
     pub(in crate::api) fn keep(&self, share: Option<Share>) {
         self.stream.keep(share.map(Rc::new));
-    }
-
-    /// Like `keep`, for memory that other streams use too.
-    pub(in crate::api) fn keep_shared(&self, share: Option<Rc<Share>>) {
-        self.stream.keep(share);
     }
 
     /// See [`Stream::check_limits`].
@@ -89,22 +59,8 @@ impl<'s> Grpc<'s> {
         self.stream.check_limits(is_long).map_err(|reason| Refusal::told(Code::ResourceExhausted, reason))
     }
 
-    pub(in crate::api) fn is_stopping(&self) -> bool {
-        self.stream.is_stopping()
-    }
-
-    /// Returns when the client is gone or has given up the call, or when the server stops. Cancel-safe.
-    pub(in crate::api) async fn ended(&mut self) {
-        self.stream.ended().await;
-    }
-
-    /// A response was begun.
-    pub(in crate::api) fn is_answered(&self) -> bool {
-        self.stream.is_started()
-    }
-
     /// The next message. `None`: the client sends no more. Cancel-safe.
-    pub(in crate::api) async fn receive(&mut self) -> Result<Option<Vec<u8>>, Unread> {
+    pub(in crate::api) async fn receive(&mut self) -> Result<Option<Vec<u8>>, Fault> {
         loop {
             if self.length.is_none() && move_bytes(&mut self.ahead, &mut self.prefix, PREFIX_BYTES) {
                 // Boxed, because most streams only wait for a message to begin.
@@ -121,9 +77,7 @@ impl<'s> Grpc<'s> {
                 if self.ahead.is_empty() {
                     self.ahead = Bytes::new();
                 }
-                return if prefix[0] == 0 { Ok(message) } else { self.inflate(&message) }
-                    .map(Some)
-                    .map_err(Unread::Refused);
+                return Ok(Some(if prefix[0] == 0 { message } else { self.inflate(&message)? }));
             }
             let has_begun = !self.prefix.is_empty();
             let received = if has_begun {
@@ -133,8 +87,8 @@ impl<'s> Grpc<'s> {
             };
             match received {
                 Some(bytes) => self.ahead = bytes,
-                None if has_begun && !self.is_stopping() => {
-                    return Err(Unread::Refused(Refusal::told(Code::Internal, "unexpected EOF")));
+                None if has_begun && !self.stream.is_stopping() => {
+                    return Err(Fault::Refused(Refusal::told(Code::Internal, "unexpected EOF")));
                 }
                 None => return Ok(None),
             }
@@ -142,7 +96,7 @@ impl<'s> Grpc<'s> {
     }
 
     /// The length of the message that begins, once there is memory for it.
-    async fn announced(&mut self) -> Result<usize, Unread> {
+    async fn announced(&mut self) -> Result<usize, Fault> {
         let length = self.prefix[1..].iter().fold(0, |length, &byte| length << 8 | usize::from(byte));
         let memory = match (self.prefix[0], self.encoding.as_deref()) {
             _ if length > self.bytes_max => Err(Refusal::too_large(length, self.bytes_max)),
@@ -157,10 +111,10 @@ impl<'s> Grpc<'s> {
                 "grpc: compressed flag set with identity or empty encoding",
             )),
         };
-        match self.stream.wait_for_body(memory.map_err(Unread::Refused)?).await {
+        match self.stream.wait_for_body(memory?).await {
             Ok(()) => Ok(length),
-            Err(BodyError::Closed) => Err(Unread::Closed),
-            Err(_) => Err(Unread::Refused(Refusal::BUSY)),
+            Err(BodyError::Closed) => Err(Fault::Closed),
+            Err(_) => Err(Fault::Refused(Refusal::BUSY)),
         }
     }
 

@@ -4,7 +4,7 @@
 //! It holds no memory while it waits.
 
 #[cfg(feature = "grpc")]
-use super::grpc::{Grpc, Unread};
+use super::grpc::Grpc;
 use super::{
     answer::{JSON, as_text, bounded, reply_refusal},
     errors::{Fault, Refusal},
@@ -202,7 +202,7 @@ impl<'w, 'x> Lines<'w, 'x> {
             Wire::Http(exchange) => exchange.room(),
             Wire::Socket(socket) => socket.room(),
             #[cfg(feature = "grpc")]
-            Wire::Grpc(grpc, _) => grpc.room(),
+            Wire::Grpc(grpc, _) => grpc.stream.room(),
         }
     }
 
@@ -222,7 +222,7 @@ impl<'w, 'x> Lines<'w, 'x> {
                     return Ok(true);
                 }
                 if let Wire::Grpc(grpc, _) = &mut self.wire {
-                    grpc.ended().await;
+                    grpc.stream.ended().await;
                 }
                 Ok(false)
             }
@@ -238,8 +238,8 @@ impl<'w, 'x> Lines<'w, 'x> {
             Wire::Grpc(grpc, arrived) => {
                 *arrived = match grpc.receive().await {
                     Ok(message) => message.map(Ok),
-                    Err(Unread::Refused(refusal)) => Some(Err(refusal)),
-                    Err(Unread::Closed) => return Err(Closed),
+                    Err(Fault::Refused(refusal)) => Some(Err(refusal)),
+                    Err(Fault::Closed) => return Err(Closed),
                 };
                 return Ok(arrived.is_some());
             }
@@ -261,7 +261,7 @@ impl<'w, 'x> Lines<'w, 'x> {
             Wire::Socket(socket) => socket.close().await,
             // Clients of etcd ask another member after this error, and after no other end.
             #[cfg(feature = "grpc")]
-            Wire::Grpc(grpc, _) if grpc.is_stopping() => grpc.end(Err(&Refusal::STOPPED)),
+            Wire::Grpc(grpc, _) if grpc.stream.is_stopping() => grpc.end(Err(&Refusal::STOPPED)),
             #[cfg(feature = "grpc")]
             Wire::Grpc(grpc, _) => grpc.end(Ok(())),
         }

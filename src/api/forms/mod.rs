@@ -10,7 +10,7 @@ pub(in crate::api) mod query;
 pub(in crate::api) mod text;
 
 #[cfg(feature = "grpc")]
-pub(in crate::api) use self::grpc::{Grpc, Unread};
+pub(in crate::api) use self::grpc::Grpc;
 pub(in crate::api) use self::{
     answer::{Answer, End, refuse, reply_refusal},
     ending::Ending,

@@ -45,7 +45,7 @@ pub(super) async fn resume(
     mut out: Writer,
     grpc: &mut Grpc<'_>,
 ) -> Result<(), Closed> {
-    grpc.keep_shared(events.iter().find_map(SharedEvent::share));
+    grpc.stream.keep(events.iter().find_map(SharedEvent::share));
     for event in events {
         let prev = event.prev.as_ref().filter(|_| frame.flags.prev_kv);
         out.begin(EVENTS, Writer::count(|out| put(&event.record, prev, out)));
