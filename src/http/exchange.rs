@@ -225,6 +225,11 @@ impl Exchange<'_> {
         self.answer != Answer::Owed
     }
 
+    /// Calls [`Exchange::start`] unless the response has already started.
+    pub async fn ensure_started(&mut self, head: Head<'_>) -> Result<(), Closed> {
+        if self.is_answered() { Ok(()) } else { self.start(head).await }
+    }
+
     /// Begins a chunked response.
     pub async fn start(&mut self, head: Head<'_>) -> Result<(), Closed> {
         assert!(self.answer == Answer::Owed, "{} {} is answered twice", self.method(), self.path());

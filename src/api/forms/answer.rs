@@ -135,9 +135,7 @@ impl<'w, 'x> Answer<'w, 'x> {
             #[cfg(feature = "grpc")]
             Wire::Grpc(_) => unreachable!("the length of a message in parts was not sent before it"),
         };
-        if !begun {
-            exchange.start(JSON).await?;
-        }
+        exchange.ensure_started(JSON).await?;
         // Waiting for room is also what gets slow connections closed, so it is done before sending as well.
         exchange.room().wait().await;
         exchange.chunk(&self.out).await?;
@@ -237,6 +235,6 @@ pub(in crate::api) async fn reply_refusal(
 }
 
 /// For a text frame.
-pub(super) fn as_text(json: &[u8]) -> &str {
+fn as_text(json: &[u8]) -> &str {
     std::str::from_utf8(json).expect("JSON was written from text and base64")
 }

@@ -6,7 +6,7 @@
 #[cfg(feature = "grpc")]
 use super::grpc::Grpc;
 use super::{
-    answer::{JSON, as_text, bounded, reply_refusal},
+    answer::{JSON, bounded, reply_refusal},
     errors::{Fault, Refusal},
 };
 use crate::{
@@ -16,7 +16,6 @@ use crate::{
 
 pub(in crate::api) struct Lines<'w, 'x> {
     wire: Wire<'w, 'x>,
-    begun: bool,
     /// Requests that have arrived, and how much of them was taken.
     arrived: Vec<u8>,
     taken: usize,
@@ -74,17 +73,17 @@ enum Wire<'w, 'x> {
 impl<'w, 'x> Lines<'w, 'x> {
     /// `arrived`: the body.
     pub(in crate::api) fn http(exchange: &'w mut Exchange<'x>, arrived: Vec<u8>) -> Lines<'w, 'x> {
-        Lines { wire: Wire::Http(exchange), begun: false, arrived, taken: 0 }
+        Lines { wire: Wire::Http(exchange), arrived, taken: 0 }
     }
 
     /// `arrived`: the first message.
     pub(in crate::api) fn socket(socket: WebSocket<'w>, arrived: Vec<u8>) -> Lines<'w, 'x> {
-        Lines { wire: Wire::Socket(socket), begun: false, arrived, taken: 0 }
+        Lines { wire: Wire::Socket(socket), arrived, taken: 0 }
     }
 
     #[cfg(feature = "grpc")]
     pub(in crate::api) fn grpc(grpc: &'w mut Grpc<'x>) -> Lines<'w, 'x> {
-        Lines { wire: Wire::Grpc(grpc, None), begun: false, arrived: Vec::new(), taken: 0 }
+        Lines { wire: Wire::Grpc(grpc, None), arrived: Vec::new(), taken: 0 }
     }
 
     /// The client speaks gRPC, so what is written by hand has to be in its form.
@@ -143,34 +142,16 @@ impl<'w, 'x> Lines<'w, 'x> {
         if let Wire::Grpc(grpc, _) = &mut self.wire {
             return grpc.part(Grpc::message(&response)).await;
         }
-        self.send(rpc::encode(&StreamMessage { result: Some(response), error: None })).await
-    }
-
-    /// Sends one message. The head of the response goes with the first.
-    async fn send(&mut self, mut line: Vec<u8>) -> Result<(), Closed> {
-        match &mut self.wire {
-            Wire::Http(exchange) => {
-                if !self.begun {
-                    self.begun = true;
-                    exchange.start(STREAM).await?;
-                }
-                line.push(b'\n');
-                exchange.chunk(&line).await
-            }
-            Wire::Socket(socket) => socket.send(as_text(&line)).await,
-            #[cfg(feature = "grpc")]
-            Wire::Grpc(..) => unreachable!("{NOT_JSON}"),
-        }
+        self.part(rpc::encode(&StreamMessage { result: Some(response), error: None }), Place::Whole).await
     }
 
     /// Sends a part of a message, which ends between two characters. The parts of a message follow each other directly.
-    pub(in crate::api) async fn part(&mut self, bytes: Vec<u8>, place: Place) -> Result<(), Closed> {
+    pub(in crate::api) async fn part(&mut self, mut bytes: Vec<u8>, place: Place) -> Result<(), Closed> {
         match &mut self.wire {
-            Wire::Http(_) if place.is_last() => self.send(bytes).await,
             Wire::Http(exchange) => {
-                if !self.begun {
-                    self.begun = true;
-                    exchange.start(STREAM).await?;
+                exchange.ensure_started(STREAM).await?;
+                if place.is_last() {
+                    bytes.push(b'\n');
                 }
                 exchange.chunk(&bytes).await
             }
@@ -187,10 +168,7 @@ impl<'w, 'x> Lines<'w, 'x> {
         place: Place,
     ) -> Result<Long<'_, 'w, 'x>, Closed> {
         if let Wire::Http(exchange) = &mut self.wire {
-            if !self.begun {
-                self.begun = true;
-                exchange.start(STREAM).await?;
-            }
+            exchange.ensure_started(STREAM).await?;
             exchange.begin_chunk(bytes + usize::from(place.is_last())).await?;
         }
         Ok(Long { lines: self, place, begun: false, out: Vec::new() })
@@ -253,9 +231,7 @@ impl<'w, 'x> Lines<'w, 'x> {
     pub(in crate::api) async fn end(&mut self) -> Result<(), Closed> {
         match &mut self.wire {
             Wire::Http(exchange) => {
-                if !self.begun {
-                    exchange.start(STREAM).await?;
-                }
+                exchange.ensure_started(STREAM).await?;
                 exchange.finish().await
             }
             Wire::Socket(socket) => socket.close().await,
@@ -272,7 +248,7 @@ impl<'w, 'x> Lines<'w, 'x> {
         // Boxed, because a stream that goes on has no memory for its end.
         let failing = async {
             match &mut self.wire {
-                Wire::Http(exchange) if !self.begun => {
+                Wire::Http(exchange) if !exchange.is_answered() => {
                     let mut line = refusal.line();
                     line.push(b'\n');
                     reply_refusal(exchange, refusal, Head { headers: &[], ..JSON }, &line).await
@@ -280,7 +256,7 @@ impl<'w, 'x> Lines<'w, 'x> {
                 #[cfg(feature = "grpc")]
                 Wire::Grpc(grpc, _) => grpc.end(Err(refusal)),
                 _ => {
-                    self.send(refusal.line()).await?;
+                    self.part(refusal.line(), Place::Whole).await?;
                     self.end().await
                 }
             }

@@ -132,12 +132,12 @@ async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Result
     let request = RangeRequest { range, ..RangeRequest::default() };
     let mut reader = api.member.range(request, false).await?;
     let head = Head { status: status::OK, content_type: LINES_TYPE, headers: &[NO_SNIFF, SANDBOX] };
-    let (mut out, mut begun) = (Vec::new(), false);
+    let mut out = Vec::new();
     loop {
         exchange.keep(None);
         let slice = match reader.next().await {
             Ok(slice) => slice,
-            Err(_) if begun => return Err(Fault::Closed),
+            Err(_) if exchange.is_answered() => return Err(Fault::Closed),
             Err(error) => return Err(error.into()),
         };
         exchange.keep(reader.take_share());
@@ -148,14 +148,14 @@ async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Result
                 for piece in line::pieces(&row) {
                     out.extend_from_slice(&piece);
                     drop(piece);
-                    spill(exchange, head, &mut begun, &mut out).await?;
+                    spill(exchange, head, &mut out).await?;
                 }
             }
             out.push(b'\n');
         }
         drop(slice.rows);
-        spill(exchange, head, &mut begun, &mut out).await?;
-        match (slice.end.is_some(), begun) {
+        spill(exchange, head, &mut out).await?;
+        match (slice.end.is_some(), exchange.is_answered()) {
             (false, _) => {}
             (true, false) => return Ok(exchange.reply(head, &out).await?),
             (true, true) => {
@@ -167,18 +167,11 @@ async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Result
 }
 
 /// Sends what is collected, if it is enough.
-async fn spill(
-    exchange: &mut Exchange<'_>,
-    head: Head<'_>,
-    begun: &mut bool,
-    out: &mut Vec<u8>,
-) -> Result<(), Closed> {
+async fn spill(exchange: &mut Exchange<'_>, head: Head<'_>, out: &mut Vec<u8>) -> Result<(), Closed> {
     if out.len() < SLICE_BYTES {
         return Ok(());
     }
-    if !std::mem::replace(begun, true) {
-        exchange.start(head).await?;
-    }
+    exchange.ensure_started(head).await?;
     exchange.chunk(out).await?;
     out.clear();
     exchange.room().wait().await;
