@@ -79,7 +79,7 @@ pub(crate) async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) ->
 pub(crate) type Job<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// Waits for a job, if there is one, and removes it when it is done. Cancel-safe.
-pub(crate) async fn finished<T>(job: &mut Option<Job<T>>) -> T {
+pub(crate) async fn finished<F: Future + Unpin>(job: &mut Option<F>) -> F::Output {
     let done = match job {
         Some(job) => job.await,
         None => pending().await,

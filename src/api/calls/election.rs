@@ -16,6 +16,7 @@ use crate::{
     member::{WatchId, WatchMessage, WatchNews, WatchRequest, WatchStream},
     recipes,
     rpc::{self, LeaderKey},
+    signal::finished,
     store::RevRecord,
     types::{Bytes, Command, Error, KeyRange, LeaseId, PutRequest, Revision},
 };
@@ -143,12 +144,7 @@ impl ServeStream for rpc::LeaderRequest {
         let mut end = ending.of_long(api);
         loop {
             let news = async { Some(observer.next(&room).await.map_err(Refusal::from)) };
-            let gone = async {
-                match &mut end {
-                    Some(end) => Some(Err(end.as_mut().await)),
-                    None => future::pending().await,
-                }
-            };
+            let gone = async { Some(Err(finished(&mut end).await)) };
             let ended = async {
                 while let Ok(true) = lines.receive().await {}
                 None
@@ -197,14 +193,7 @@ impl Observer<'_> {
 
     /// Before the leader is looked up, so that no later change is missed.
     fn watch(&mut self) -> Result<(), Error> {
-        let request = WatchRequest {
-            range: recipes::below(&self.name),
-            start: Revision(0),
-            prev_kv: false,
-            no_put: false,
-            no_delete: false,
-            progress_notify: None,
-        };
+        let request = WatchRequest { range: recipes::below(&self.name), ..WatchRequest::default() };
         self.stream.create(CANDIDATES, request)
     }
 

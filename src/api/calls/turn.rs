@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use futures_lite::future::{or, pending};
+use futures_lite::future::or;
 
 use crate::{
     api::{
@@ -12,6 +12,7 @@ use crate::{
     },
     auth::Need,
     recipes::{self, Gone, Place},
+    signal::finished,
     types::{Bytes, LeaseId, Revision},
 };
 
@@ -149,12 +150,7 @@ impl Turn<'_> {
         let mut end = answer.ending.of_long(self.api);
         let turn = Box::pin(async { Outcome::Turn(self.place.turn().await) });
         let ended = async { Outcome::Ended(answer.ended().await) };
-        let over = async {
-            match &mut end {
-                Some(end) => Outcome::Over(end.as_mut().await),
-                None => pending().await,
-            }
-        };
+        let over = async { Outcome::Over(finished(&mut end).await) };
         or(turn, or(ended, over)).await
     }
 

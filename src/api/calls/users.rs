@@ -12,7 +12,7 @@ use crate::{
     auth::{Credential, Need},
     member::Login,
     rpc::{self, AuthChangeResponse, Call, PermissionType},
-    types::{AuthChange, AuthError, AuthState, KeyRange, PasswordHash, Permission},
+    types::{AuthChange, AuthError, AuthState, KeyRange, Permission},
 };
 
 /// Changes users and roles.
@@ -94,13 +94,9 @@ impl Serve for rpc::AuthUserAddRequest {
             _ => {}
         }
         let has_none = self.options.is_some_and(|options| options.no_password);
-        let password = if has_none { None } else { Some(hash(api, self.password).await?) };
+        let password = if has_none { None } else { Some(api.passwords.hash(self.password).await?) };
         change::<Self>(api, caller, AuthChange::AddUser { name: self.name, password }).await
     }
-}
-
-async fn hash(api: &Api, password: String) -> Result<PasswordHash, Refusal> {
-    api.passwords.hash(password).await
 }
 
 impl Serve for rpc::AuthUserGetRequest {
@@ -136,7 +132,7 @@ impl Serve for rpc::AuthUserChangePasswordRequest {
         if !api.member.newest_users().await?.users.contains_key(&self.name) {
             return Err(AuthError::UserNotFound.into());
         }
-        let password = hash(api, self.password).await?;
+        let password = api.passwords.hash(self.password).await?;
         change::<Self>(api, caller, AuthChange::SetPassword { name: self.name, password }).await
     }
 }

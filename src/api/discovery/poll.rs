@@ -11,7 +11,6 @@ use crate::{
     },
     http::Exchange,
     member::{WatchId, WatchNews, WatchRequest},
-    types::Revision,
 };
 
 /// What a client waits for.
@@ -41,14 +40,8 @@ pub(super) async fn wait(
 ) -> Result<(), Fault> {
     // Opened before anything is read, so that no later change is missed.
     let mut stream = api.member.watch_stream();
-    let request = WatchRequest {
-        range: token.keys(),
-        start: Revision(0),
-        prev_kv: false,
-        no_put: false,
-        no_delete: false,
-        progress_notify: Some(api.options.discovery.poll),
-    };
+    let progress_notify = Some(api.options.discovery.poll);
+    let request = WatchRequest { range: token.keys(), progress_notify, ..WatchRequest::default() };
     stream.create(WatchId(0), request)?;
     let room = exchange.room();
     loop {

@@ -8,7 +8,7 @@ use crate::{
         Api,
         forms::{Fault, Refusal, query, reply_refusal, status, text, text::text_head},
     },
-    http::{BodyError, Closed, Exchange},
+    http::{Closed, Exchange},
     input::Url,
     member,
     types::{
@@ -72,12 +72,7 @@ async fn make(api: &Api, exchange: &mut Exchange<'_>) -> Result<String, Fault> {
 
 /// The size from the query, or from the form in the body.
 async fn size(exchange: &mut Exchange<'_>) -> Result<u8, Fault> {
-    let body = exchange.body(FORM_BYTES_MAX).await.map_err(|error| match error {
-        BodyError::Closed => Fault::Closed,
-        BodyError::TooLarge { .. } => Error::RequestTooLarge.into(),
-        BodyError::Malformed => Refusal::MALFORMED_BODY.into(),
-        BodyError::Busy => Refusal::BUSY.into(),
-    })?;
+    let body = exchange.body(FORM_BYTES_MAX).await?;
     let form = std::str::from_utf8(&body).map_err(|_| Refusal::ESCAPE)?;
     let pairs = format!("{}&{form}", exchange.query().unwrap_or_default());
     let query = query::strict(Some(&pairs), &["size"])?;

@@ -3,7 +3,7 @@
 use std::{borrow::Cow, time::Duration};
 
 use crate::{
-    http::Closed,
+    http::{BodyError, Closed},
     member::InviteError,
     rpc::{self, ParseError},
     types::{AuthError, Error, explained, limits},
@@ -437,6 +437,17 @@ impl Fault {
 impl<R: Into<Refusal>> From<R> for Fault {
     fn from(refusal: R) -> Fault {
         Fault::Refused(refusal.into())
+    }
+}
+
+impl From<BodyError> for Fault {
+    fn from(error: BodyError) -> Fault {
+        match error {
+            BodyError::Closed => Fault::Closed,
+            BodyError::TooLarge { .. } => Error::RequestTooLarge.into(),
+            BodyError::Malformed => Refusal::MALFORMED_BODY.into(),
+            BodyError::Busy => Refusal::BUSY.into(),
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use flate2::bufread::MultiGzDecoder;
 use super::errors::{Code, Fault, Refusal, status};
 use crate::{
     budget::Share,
-    http::{BodyError, Closed, Pace, Stream},
+    http::{Closed, Pace, Stream},
     rpc::{Message, proto::Writer},
 };
 
@@ -111,11 +111,8 @@ impl<'s> Grpc<'s> {
                 "grpc: compressed flag set with identity or empty encoding",
             )),
         };
-        match self.stream.wait_for_body(memory?).await {
-            Ok(()) => Ok(length),
-            Err(BodyError::Closed) => Err(Fault::Closed),
-            Err(_) => Err(Fault::Refused(Refusal::BUSY)),
-        }
+        self.stream.wait_for_body(memory?).await?;
+        Ok(length)
     }
 
     fn inflate(&self, gzip: &[u8]) -> Result<Vec<u8>, Refusal> {

@@ -58,8 +58,7 @@ pub(in crate::api) async fn watch(
     }
     let mut stream = api.member.watch_stream();
     let progress_notify = Some(KEEP_ALIVE);
-    let request =
-        WatchRequest { range, start, prev_kv: false, no_put: false, no_delete: false, progress_notify };
+    let request = WatchRequest { range, start, progress_notify, ..WatchRequest::default() };
     stream.create(WatchId(0), request)?;
     let headers = &[
         ("Cache-Control", "no-cache"),
@@ -77,14 +76,14 @@ pub(in crate::api) async fn watch(
         };
         let Some(message) = future::or(gone, async { Some(next_change(&mut stream, &room).await) }).await
         else {
-            return end(exchange).await;
+            return Ok(exchange.finish().await?);
         };
         let message = match message {
             Ok(message) => message,
             // When the client reconnects, the status has the error.
             Err(error) => {
                 exchange.chunk(format!(": {error}\n\n").as_bytes()).await?;
-                return end(exchange).await;
+                return Ok(exchange.finish().await?);
             }
         };
         let last = matches!(message.what, WatchNews::Compacted(_));
@@ -100,13 +99,9 @@ pub(in crate::api) async fn watch(
             }
         }
         if last {
-            return end(exchange).await;
+            return Ok(exchange.finish().await?);
         }
     }
-}
-
-async fn end(exchange: &mut Exchange<'_>) -> Result<(), Fault> {
-    exchange.finish().await.map_err(|Closed| Fault::Closed)
 }
 
 /// The revision after the last one that the client has seen, if it sends that.

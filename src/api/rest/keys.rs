@@ -26,7 +26,7 @@ use crate::{
         rights::{Caller, Needs, named_client},
     },
     auth::Need,
-    http::{BodyError, Closed, Exchange, Head, decode_path},
+    http::{Closed, Exchange, Head, decode_path},
     input,
     types::{
         Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
@@ -375,12 +375,7 @@ fn names(tags: &[u8], tag: &str) -> bool {
 }
 
 pub(in crate::api) async fn body(api: &Api, exchange: &mut Exchange<'_>) -> Result<Vec<u8>, Fault> {
-    exchange.body(api.options.request_bytes_max).await.map_err(|error| match error {
-        BodyError::Closed => Fault::Closed,
-        BodyError::TooLarge { .. } => Error::RequestTooLarge.into(),
-        BodyError::Malformed => Refusal::MALFORMED_BODY.into(),
-        BodyError::Busy => Refusal::BUSY.into(),
-    })
+    Ok(exchange.body(api.options.request_bytes_max).await?)
 }
 
 /// A number without a unit is in seconds.

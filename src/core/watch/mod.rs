@@ -59,7 +59,7 @@ pub trait Event: Clone {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchId(pub i64);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct WatchRequest {
     pub range: KeyRange,
     /// The first revision to watch; 0 means the next one.

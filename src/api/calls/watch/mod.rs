@@ -24,6 +24,7 @@ use crate::{
     http::{Closed, Room},
     member::{self, WatchId, WatchMessage, WatchNews, WatchStream},
     rpc::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse},
+    signal::finished,
     types::{Bytes, Error, KeyRange, Revision, limits},
 };
 
@@ -94,12 +95,7 @@ impl ServeStream for WatchRequest {
             let said =
                 async { if may_hear { Turn::Said(lines.receive().await) } else { future::pending().await } };
             let news = async { Turn::News(next(&mut session.stream, &room).await) };
-            let gone = async {
-                match &mut end {
-                    Some(end) => Turn::Over(end.as_mut().await),
-                    None => future::pending().await,
-                }
-            };
+            let gone = async { Turn::Over(finished(&mut end).await) };
             let turn = future::or(said, future::or(news, gone)).await;
             match turn {
                 Turn::Said(more) => match more? {
