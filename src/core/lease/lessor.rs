@@ -10,6 +10,7 @@ use super::{Change, Options, PACE, queue::Queue};
 /// five minutes to record that a week has not passed.
 const LONGEST_SHARE: u32 = 100;
 
+#[derive(Default)]
 pub struct Lessor {
     options: Options,
     leases: BTreeMap<LeaseId, Lease>,
@@ -23,6 +24,7 @@ pub struct Lessor {
     pace: (Duration, usize),
 }
 
+#[derive(Default)]
 struct Lease {
     ttl_s: i64,
     /// The recorded remaining time, from which the next leader would count. `None`: the full TTL.
@@ -53,14 +55,7 @@ pub enum Renewal {
 
 impl Lessor {
     pub fn new(options: Options) -> Lessor {
-        Lessor {
-            options,
-            leases: BTreeMap::new(),
-            leads: None,
-            expiring: Queue::default(),
-            recording: Queue::default(),
-            pace: (Duration::ZERO, 0),
-        }
+        Lessor { options, ..Lessor::default() }
     }
 
     /// The TTL that is granted for a requested one. The store refuses a TTL that is too long.
@@ -293,14 +288,7 @@ impl Lessor {
 
 impl Lease {
     fn new(ttl_s: i64) -> Lease {
-        Lease {
-            ttl_s,
-            recorded_s: None,
-            ends: Duration::ZERO,
-            expires: None,
-            records: None,
-            records_under_way: 0,
-        }
+        Lease { ttl_s, ..Lease::default() }
     }
 
     fn has_ended(&self, now: Duration) -> bool {

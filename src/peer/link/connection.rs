@@ -20,7 +20,7 @@ pub(in crate::peer) struct Greetings {
 }
 
 /// See the module.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::peer) struct Connection {
     pub(in crate::peer) number: u64,
     pub(in crate::peer) is_dialled: bool,
@@ -66,17 +66,8 @@ impl Connection {
             frame_bytes_max: theirs.frame_bytes_max,
             relays: theirs.memory.relays,
             reports_conditions: theirs.reports_conditions,
-            was_pinged: Cell::new(false),
-            work: Signal::new(),
-            ending: Signal::new(),
-            bye: Cell::new(None),
-            ping: Cell::new(None),
-            pong: Cell::new(None),
-            asked: Cell::new(None),
-            pings: Cell::new(0),
-            has_moved: Cell::new(false),
-            idle_beats: Cell::new(0),
             told: Cell::new((mine.memory.is_of_two, mine.memory.is_old)),
+            ..Connection::default()
         }
     }
 

@@ -46,6 +46,7 @@ pub enum PeerEvent {
 }
 
 /// See the module.
+#[derive(Default)]
 pub(in crate::peer) struct Inbox {
     events: RefCell<Vec<PeerEvent>>,
     bytes: Cell<u64>,
@@ -56,13 +57,7 @@ pub(in crate::peer) struct Inbox {
 
 impl Inbox {
     pub(super) fn new(bytes_max: u64) -> Inbox {
-        Inbox {
-            events: RefCell::default(),
-            bytes: Cell::new(0),
-            bytes_max,
-            waker: RefCell::default(),
-            for_room: RefCell::default(),
-        }
+        Inbox { bytes_max, ..Inbox::default() }
     }
 
     pub(in crate::peer) fn push(&self, event: PeerEvent, bytes: u64) {

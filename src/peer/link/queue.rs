@@ -32,7 +32,7 @@ use crate::peer::protocol::wire_bytes;
 const CONTROL_MAX: usize = 256;
 
 /// See the module.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::peer) struct Queue {
     control: VecDeque<PeerMessage>,
     data: VecDeque<(PeerMessage, u64)>,
@@ -45,14 +45,7 @@ pub(in crate::peer) struct Queue {
 
 impl Queue {
     pub(super) fn new(data_bytes_max: u64) -> Queue {
-        Queue {
-            control: VecDeque::new(),
-            data: VecDeque::new(),
-            data_bytes: 0,
-            data_bytes_max,
-            is_down: false,
-            dropped: 0,
-        }
+        Queue { data_bytes_max, ..Queue::default() }
     }
 
     pub(in crate::peer) fn push(&mut self, message: PeerMessage) {

@@ -122,20 +122,16 @@ impl Shared {
     ) -> Greeting {
         let peer = self.peer(to);
         Greeting {
-            lowest: *VERSIONS.start(),
-            highest: *VERSIONS.end(),
-            purpose,
             verdict,
             cluster: self.cluster,
             from: self.me,
             to,
-            frame_bytes_max: self.limits.frame_bytes_max,
             incarnation: self.incarnation,
             known_as: peer.as_ref().map_or(0, |peer| peer.incarnation.get()),
             is_led: self.is_led.get(),
-            reports_conditions: true,
             start: self.start,
             memory: self.memory_of(to),
+            ..nobody(purpose, self.limits.frame_bytes_max)
         }
     }
 
