@@ -19,7 +19,7 @@ use super::{
     transfer::Transfer,
 };
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Leader {
     /// All other members, except the learners that `tree` has given a source.
     pub(super) peers: BTreeMap<NodeId, Progress>,
@@ -40,18 +40,7 @@ pub(super) struct Leader {
 
 impl Leader {
     pub(super) fn new(term_start: Index) -> Leader {
-        Leader {
-            peers: BTreeMap::new(),
-            tree: Tree::default(),
-            reads: Reads::default(),
-            proposals: Proposals::default(),
-            term_start,
-            transfer: None,
-            closed_ticks: 0,
-            age_ticks: 0,
-            has_roomy_majority: false,
-            heartbeat_elapsed_ticks: 0,
-        }
+        Leader { term_start, ..Leader::default() }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The node: its state, its inputs, and views of it. What it does as a candidate, leader or follower is in the files of those
 //! names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::types::{
     Bytes, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term, limits,
@@ -153,10 +153,7 @@ impl Node {
                 starts,
                 term: hard_state.term,
                 last: log.last(),
-                ticks: 0,
-                lasts: BTreeMap::new(),
-                takes_for_one_of_two: BTreeSet::new(),
-                old: BTreeSet::new(),
+                ..Found::default()
             },
             storage,
             asked_in_vain: Default::default(),

@@ -23,14 +23,15 @@ use crate::types::{EntryId, Index, NodeId};
 use super::{Message, Options, PeerStatus, log::Log, queue::pop_front_if};
 
 /// How a leader sends to a peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
+    #[default]
     Probe,
     Replicate,
     CatchUp,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Progress {
     pub(super) stage: Stage,
     /// The peer has acknowledged all entries up to here.
@@ -76,31 +77,8 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn new(next: Index) -> Progress {
-        Progress {
-            stage: Stage::Probe,
-            matched: Index(0),
-            next,
-            // A new peer gets one election timeout to be heard from.
-            is_active: true,
-            silent_ticks: None,
-            has_room: false,
-            room_ticks: 0,
-            round: 0,
-            pinned: None,
-            unasked_ticks: 0,
-            in_flight: VecDeque::new(),
-            in_flight_bytes: 0,
-            is_waiting: false,
-            probed: next,
-            is_due: false,
-            has_moved: false,
-            told: Index(0),
-            seems_short: false,
-            before: Index(0),
-            is_old: false,
-            is_full: false,
-            is_spared: false,
-        }
+        // A new peer starts as active, so it gets one election timeout to be heard from.
+        Progress { stage: Stage::Probe, next, probed: next, is_active: true, ..Progress::default() }
     }
 
     pub(super) fn status(&self, id: NodeId) -> PeerStatus {

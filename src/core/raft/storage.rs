@@ -175,7 +175,7 @@ pub(super) enum Storage {
     Old(Old),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Unchecked {
     left_ticks: u32,
     greeted: BTreeSet<NodeId>,
@@ -199,7 +199,7 @@ pub(super) struct Old {
 }
 
 /// What the disk held at the start, or when everything lost was back; and what the other members had then.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Found {
     pub(super) starts: Starts,
     /// The current start, as other members know it.
@@ -249,12 +249,7 @@ impl Storage {
         if starts.iter().count() < 2 || !has_others {
             return Storage::Sound;
         }
-        Storage::Unchecked(Unchecked {
-            left_ticks: ticks,
-            greeted: BTreeSet::new(),
-            candidates: BTreeMap::new(),
-            last_candidacy: Term(0),
-        })
+        Storage::Unchecked(Unchecked { left_ticks: ticks, ..Unchecked::default() })
     }
 
     /// The vote with which a new term begins.

@@ -23,7 +23,7 @@ use crate::types::{KeyRange, RangeRequest, SortOrder, SortTarget};
 /// The memory of a held row besides its bytes.
 const HELD_OVERHEAD_BYTES: u64 = 160;
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Sorted {
     bounds: Bounds,
     /// The second part of the range, which each pass reads after the first.
@@ -86,21 +86,7 @@ impl Sorted {
     pub(super) fn new(request: &RangeRequest, second: Option<KeyRange>) -> Sorted {
         let quirk = request.sort_order == SortOrder::None && !request.has_filters();
         let window = request.rows_max().filter(|_| quirk).map_or(u64::MAX, |limit| limit.saturating_add(1));
-        Sorted {
-            bounds: Bounds::of(&request.range),
-            second,
-            in_second: false,
-            window,
-            seen: 0,
-            through: 0,
-            answered: 0,
-            first_pass: true,
-            answering: false,
-            first_dropped: None,
-            held: BTreeSet::new(),
-            held_bytes: 0,
-            last: None,
-        }
+        Sorted { bounds: Bounds::of(&request.range), second, window, first_pass: true, ..Sorted::default() }
     }
 
     fn hold(&mut self, row: Held, bytes_max: u64) {

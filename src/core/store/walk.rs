@@ -8,7 +8,7 @@ use super::{
 use crate::types::{KeyRange, KeyRev, RangeEnd};
 
 /// The bounds of a walk, as prefixes of `keys`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Bounds {
     /// The next row is at or after this one.
     from: Vec<u8>,
