@@ -522,61 +522,44 @@ impl From<StoreError> for Failed {
     }
 }
 
-/// The parts of a transaction that reading needs.
-trait Parts {
-    fn parts(&self) -> (&RoTxn<'_>, &Tables, &Path);
-}
-
-impl Parts for Reading<'_> {
-    fn parts(&self) -> (&RoTxn<'_>, &Tables, &Path) {
-        (self.txn.deref(), &self.tables, self.dir)
-    }
-}
-
-impl Parts for Writing<'_> {
-    fn parts(&self) -> (&RoTxn<'_>, &Tables, &Path) {
-        (self.txn.deref(), self.tables, self.dir)
-    }
-}
-
 /// Both kinds of transaction read in the same way.
 macro_rules! snapshot {
     ($view:ident) => {
         impl Snapshot for $view<'_> {
             fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
-                let (txn, tables, dir) = self.parts();
-                tables[table as usize].get(txn, key).map_err(|error| failed(dir, error))
+                self.tables[table as usize].get(&self.txn, key).map_err(|error| failed(self.dir, error))
             }
 
             fn seek(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
-                let (txn, tables, dir) = self.parts();
-                let table = &tables[table as usize];
+                let table = &self.tables[table as usize];
                 let row = if key.is_empty() {
-                    table.first(txn)
+                    table.first(&self.txn)
                 } else {
-                    table.get_greater_than_or_equal_to(txn, key)
+                    table.get_greater_than_or_equal_to(&self.txn, key)
                 };
-                row.map_err(|error| failed(dir, error))
+                row.map_err(|error| failed(self.dir, error))
             }
 
             fn seek_before(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
-                let (txn, tables, dir) = self.parts();
-                tables[table as usize].get_lower_than(txn, key).map_err(|error| failed(dir, error))
+                self.tables[table as usize]
+                    .get_lower_than(&self.txn, key)
+                    .map_err(|error| failed(self.dir, error))
             }
 
             fn pages(&self, table: Table) -> Result<u64, StoreError> {
-                let (txn, tables, dir) = self.parts();
-                let stat = tables[table as usize].stat(txn).map_err(|error| failed(dir, error))?;
+                let stat =
+                    self.tables[table as usize].stat(&self.txn).map_err(|error| failed(self.dir, error))?;
                 Ok((stat.branch_pages + stat.leaf_pages + stat.overflow_pages) as u64)
             }
 
             fn scan(&self, table: Table, key: &[u8]) -> Result<Rows<'_>, StoreError> {
-                let (txn, tables, dir) = self.parts();
                 // LMDB has no empty keys.
                 let from = if key.is_empty() { Bound::Unbounded } else { Bound::Included(key) };
                 let bounds = (from, Bound::Unbounded);
-                let rows = tables[table as usize].range(txn, &bounds).map_err(|error| failed(dir, error))?;
-                Ok(Box::new(rows.map(move |row| row.map_err(|error| failed(dir, error)))))
+                let rows = self.tables[table as usize]
+                    .range(&self.txn, &bounds)
+                    .map_err(|error| failed(self.dir, error))?;
+                Ok(Box::new(rows.map(move |row| row.map_err(|error| failed(self.dir, error)))))
             }
         }
     };
