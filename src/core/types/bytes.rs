@@ -81,10 +81,6 @@ impl<'de> Deserialize<'de> for Bytes {
             fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Bytes, E> {
                 Ok(bytes.into())
             }
-
-            fn visit_byte_buf<E: de::Error>(self, bytes: Vec<u8>) -> Result<Bytes, E> {
-                Ok(bytes.into())
-            }
         }
 
         deserializer.deserialize_bytes(Visitor)

@@ -155,7 +155,7 @@ fn version(bytes: &[u8]) -> Result<(u8, &[u8]), DecodeError> {
     }
 }
 
-fn decode<T: DeserializeOwned>(fields: &[u8]) -> Result<T, DecodeError> {
+pub(super) fn decode<T: DeserializeOwned>(fields: &[u8]) -> Result<T, DecodeError> {
     match postcard::take_from_bytes(fields) {
         Ok((row, [])) => Ok(row),
         Ok(_) => Err(DecodeError::Trailing),

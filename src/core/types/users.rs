@@ -157,11 +157,7 @@ impl AuthState {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<AuthState, DecodeError> {
-        match postcard::take_from_bytes(body(bytes)?) {
-            Ok((state, [])) => Ok(state),
-            Ok(_) => Err(DecodeError::Trailing),
-            Err(error) => Err(DecodeError::Malformed(error)),
-        }
+        super::member::decode(body(bytes)?)
     }
 
     /// Whether authentication is enabled, and the auth revision, without decoding the rest.

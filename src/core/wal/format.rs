@@ -20,11 +20,6 @@ pub const BATCHES_AT: u64 = 2 * BLOCK;
 /// A segment must have room for at least one batch.
 pub(super) const SEGMENT_BLOCKS_MIN: u64 = 3;
 
-/// `value` rounded up to a multiple of `step`.
-pub(super) fn round_up(value: u64, step: u64) -> u64 {
-    value.div_ceil(step) * step
-}
-
 pub(super) fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
 }

@@ -20,7 +20,7 @@ use super::{
     batch::{BATCH_HEADER_BYTES, BatchHeader},
     disk::{Disk, Slot},
     error::WalError,
-    format::{BATCHES_AT, BLOCK, SEGMENT_BLOCKS_MIN, VERSION, round_up},
+    format::{BATCHES_AT, BLOCK, SEGMENT_BLOCKS_MIN, VERSION},
     header::Header,
     record::Record,
     recovery::{self, Known, Recovered},
@@ -278,7 +278,7 @@ impl<D: Disk> Wal<D> {
     }
 
     fn disk_bytes(&self, payload: &[u8]) -> u64 {
-        round_up((BATCH_HEADER_BYTES + payload.len()) as u64, step(self.options.bugs))
+        ((BATCH_HEADER_BYTES + payload.len()) as u64).next_multiple_of(step(self.options.bugs))
     }
 
     fn pack(&self, records: &[Record], takes_marks: bool) -> Vec<Packed> {
@@ -365,7 +365,7 @@ impl<D: Disk> Wal<D> {
         BatchHeader::of(self.header.sequence, self.next_batch, batch.records, &batch.payload, seed)
             .encode(seed, &mut bytes);
         bytes.extend(&batch.payload);
-        bytes.resize(round_up(bytes.len() as u64, BLOCK) as usize, 0);
+        bytes.resize(bytes.len().next_multiple_of(BLOCK as usize), 0);
         Ok((slot, start, bytes))
     }
 

@@ -123,7 +123,7 @@ impl<'a> Cursor<'a> {
             return Ok(Next::Torn(torn));
         }
         let batch = Batch { offset: self.offset, header, payload };
-        self.offset = super::format::round_up(self.offset + bytes, step(self.bugs));
+        self.offset = (self.offset + bytes).next_multiple_of(step(self.bugs));
         self.number += 1;
         self.is_behind_mark = batch.is_mark();
         Ok(Next::Batch(batch))

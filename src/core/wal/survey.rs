@@ -17,7 +17,7 @@ use super::{
     batch::claimed_sequence,
     disk::{Disk, Slot},
     error::WalError,
-    format::{BATCHES_AT, BLOCK, SEGMENT_BLOCKS_MIN, round_up},
+    format::{BATCHES_AT, BLOCK, SEGMENT_BLOCKS_MIN},
     header::{Header, HeaderCopy},
 };
 
@@ -195,7 +195,7 @@ fn header_copy<D: Disk>(disk: &mut D, slot: Slot, bytes: u64, copy: u64) -> Resu
 
 fn blank<D: Disk>(disk: &mut D, slot: Slot, bytes: u64) -> Result<Spare, WalError> {
     if !bytes.is_multiple_of(BLOCK) || bytes < SEGMENT_BLOCKS_MIN * BLOCK {
-        return Err(wrong_size(disk, slot, bytes, round_up(bytes + 1, BLOCK)));
+        return Err(wrong_size(disk, slot, bytes, (bytes + 1).next_multiple_of(BLOCK)));
     }
     let mut claims = None;
     let mut offset = BATCHES_AT;

@@ -14,7 +14,7 @@ use std::fmt;
 
 use crate::types::{
     AuthChange, AutopilotChange, Bytes, Command, DeleteRangeRequest, Entry, HardState, Index, KeyRange,
-    LeaseId, Membership, MembershipChange, NodeId, Payload, Permission, PutRequest, TxnOp, TxnRequest,
+    LeaseId, Membership, MembershipChange, NodeId, Payload, Permission, PutRequest, TxnOp, TxnRequest, hex,
 };
 
 use super::{inspect::Found, record::Record};
@@ -124,7 +124,7 @@ fn command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
             change.level.map_or(Ok(()), |level| write!(f, " level={level}"))
         }
         Command::Identify { member, key, .. } => {
-            write!(f, "identify {member} key={}", Hex(&key[..key.len().min(4)]))
+            write!(f, "identify {member} key={}", hex(&key[..key.len().min(4)]))
         }
         Command::Autopilot(change) => autopilot(f, change),
         Command::Amend { members, since_s, board } => amend(f, members, *since_s, board.as_ref()),
@@ -180,16 +180,7 @@ fn amend(
     f.write_str("amend")?;
     members.iter().try_for_each(|member| write!(f, " {member}"))?;
     since_s.map_or(Ok(()), |since_s| write!(f, " since_s={since_s}"))?;
-    board.map_or(Ok(()), |board| write!(f, " board={}", Hex(&board[..board.len().min(4)])))
-}
-
-/// Binary data as hexadecimal digits.
-struct Hex<'a>(&'a [u8]);
-
-impl fmt::Display for Hex<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
+    board.map_or(Ok(()), |board| write!(f, " board={}", hex(&board[..board.len().min(4)])))
 }
 
 fn put(f: &mut fmt::Formatter<'_>, request: &PutRequest) -> fmt::Result {
