@@ -2,8 +2,10 @@
 
 use std::{
     fmt::Write as _,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
+
+use jiff::civil::{DateTime, date};
 
 pub(super) fn write(text: &mut String, now: SystemTime) {
     let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -29,30 +31,12 @@ pub fn now_utc() -> Option<String> {
     now_s().map(utc)
 }
 
-fn date_and_time(seconds: u64) -> String {
-    let (year, month, day) = date(seconds / 86_400);
-    let second = seconds % 86_400;
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")
-}
-
-/// The Gregorian date of a day counted from 1970-01-01. Years begin in March here, so that the leap day comes last, and
-/// 400 of them are one era (Howard Hinnant, "chrono-compatible low-level date algorithms").
-fn date(day: u64) -> (u64, u64, u64) {
-    let day = day + 719_468;
-    let (era, day) = (day / 146_097, day % 146_097);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, next_year) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    (era * 400 + year + next_year, month, day)
+fn date_and_time(seconds: u64) -> DateTime {
+    date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(Duration::from_secs(seconds))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -80,6 +64,10 @@ mod tests {
 
     #[test]
     fn each_day_follows_the_one_before() {
+        let date = |day: u64| {
+            let time = date_and_time(day * 86_400);
+            (time.year(), time.month(), time.day())
+        };
         let mut last = date(0);
         for day in 1..200_000 {
             let (year, month, number) = date(day);
