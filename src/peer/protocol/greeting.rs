@@ -192,6 +192,7 @@ impl Refusal {
 
     /// Explains the refusal to users of either board, with the next step. `caller` and `called` are the two greetings.
     pub(in crate::peer) fn explain(self, caller: &Greeting, called: &Greeting) -> String {
+        let (caller_id, called_id) = (caller.from, called.from);
         match self {
             Refusal::Version => format!(
                 "member {} speaks protocol versions {} to {}, member {} {} to {}: install the newer build on both, one after \
@@ -208,56 +209,49 @@ impl Refusal {
                 caller.to, called.from
             ),
             Refusal::Removed => format!(
-                "member {} was removed from the cluster: to have it back, stop it, clear its whole data directory, and start it \
+                "member {caller_id} was removed from the cluster: to have it back, stop it, clear its whole data directory, and start it \
                  with a URL of `solder invite`; or, where the cluster was set up by --initial-cluster, add it with `solder \
-                 member add`",
-                caller.from
+                 member add`"
             ),
             Refusal::NotMember => format!(
-                "member {} is not in the cluster's list of members: start it with a URL of `solder invite`; or, where the \
-                 cluster was set up by --initial-cluster, add it with `solder member add`",
-                caller.from
+                "member {caller_id} is not in the cluster's list of members: start it with a URL of `solder invite`; or, where the \
+                 cluster was set up by --initial-cluster, add it with `solder member add`"
             ),
             Refusal::SameMember => format!(
-                "two boards are member {}: a data directory was copied, or a peer URL leads back to its own board; only one \
-                 may run",
-                caller.from
+                "two boards are member {caller_id}: a data directory was copied, or a peer URL leads back to its own board; only one \
+                 may run"
             ),
             Refusal::Busy => {
                 format!(
-                    "member {} has too many connections from boards that it does not know yet: it accepts more in a moment",
-                    called.from
+                    "member {called_id} has too many connections from boards that it does not know yet: it accepts more in a moment"
                 )
             }
             Refusal::WipedDisk => format!(
-                "member {} has already been bootstrapped, with other data than this board has: what it voted for is lost with \
-                 its disk, so it must not come back under its old id: remove it with `solder member remove {}`, clear its whole \
+                "member {caller_id} has already been bootstrapped, with other data than this board has: what it voted for is lost with \
+                 its disk, so it must not come back under its old id: remove it with `solder member remove {caller_id}`, clear its whole \
                  data directory and start it with a URL of `solder invite`; or, where the cluster was set up by \
-                 --initial-cluster, add it with `solder member add`, and start it with --initial-cluster-state existing",
-                caller.from, caller.from
+                 --initial-cluster, add it with `solder member add`, and start it with --initial-cluster-state existing"
             ),
             Refusal::WrongKey => format!(
-                "the board that connects as member {} has not shown the key that the list of members has for it, nor a \
+                "the board that connects as member {caller_id} has not shown the key that the list of members has for it, nor a \
                  certificate for that id: it is another board, or has another board's tls folder: put back the folder that it \
-                 had, or clear its data directory and let it join again",
-                caller.from
+                 had, or clear its data directory and let it join again"
             ),
             Refusal::NoCertificate => format!(
-                "member {} accepts only boards that show a certificate of its cluster: reach it at an https:// peer URL, as a \
-                 board that has joined with the URL of `solder invite`",
-                called.from
+                "member {called_id} accepts only boards that show a certificate of its cluster: reach it at an https:// peer URL, as a \
+                 board that has joined with the URL of `solder invite`"
             ),
             Refusal::Plain => {
                 "joining needs TLS: use a URL that `solder invite` has printed, with https://".into()
             }
             Refusal::NotVoter => {
-                format!("member {} is not a voter, according to member {}", caller.from, called.from)
+                format!("member {caller_id} is not a voter, according to member {called_id}")
             }
             Refusal::NoCa => {
-                format!("member {} does not have the CA key itself", called.from)
+                format!("member {called_id} does not have the CA key itself")
             }
             Refusal::Unknown(code) => {
-                format!("member {} refuses for reason {code}, which only newer builds know", called.from)
+                format!("member {called_id} refuses for reason {code}, which only newer builds know")
             }
         }
     }
