@@ -80,7 +80,7 @@ fn term_known(log: &Log, id: EntryId) -> bool {
     place.is_ok_and(|place| log.entries[place].id == id)
 }
 
-#[cfg(all(test, feature = "testing"))]
+#[cfg(test)]
 mod tests {
     use std::sync::Arc;
 

@@ -127,11 +127,6 @@ impl Queue {
     pub(super) fn dropped(&self) -> u64 {
         self.dropped
     }
-
-    #[cfg(test)]
-    fn waiting(&self) -> (usize, usize, u64) {
-        (self.control.len(), self.data.len(), self.data_bytes)
-    }
 }
 
 /// Tells whether a message always has only a few bytes.
@@ -204,6 +199,13 @@ mod tests {
         replica::Session,
         types::{Bytes, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term},
     };
+
+    impl Queue {
+        /// The number of control messages, the number of data messages, and the bytes of the data messages.
+        fn waiting(&self) -> (usize, usize, u64) {
+            (self.control.len(), self.data.len(), self.data_bytes)
+        }
+    }
 
     fn raft(term: u64, message: Message) -> PeerMessage {
         PeerMessage::Raft(Envelope { from: NodeId(1), to: NodeId(2), term: Term(term), message })
