@@ -7,7 +7,10 @@ use super::{
 
 /// Unknown numbers are kept: the reader of the message decides what they mean.
 macro_rules! enumeration {
-    ($(#[$doc:meta])* pub enum $Name:ident { $Zero:ident = $zero:literal, $($Variant:ident = $number:literal $name:literal,)* }) => {
+    ($(
+        $(#[$doc:meta])*
+        pub enum $Name:ident { $Zero:ident = $zero:literal, $($Variant:ident = $number:literal $name:literal,)* }
+    )*) => {$(
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub enum $Name {
@@ -73,14 +76,12 @@ macro_rules! enumeration {
         scalar_value!($Name, |value| *value == $Name::$Zero, |value, out, F| {
             F::named(out, value.name(), value.number())
         });
-    };
+    )*};
 }
 
 enumeration! {
     pub enum SortOrder { None = "NONE", Ascend = 1 "ASCEND", Descend = 2 "DESCEND", }
-}
 
-enumeration! {
     pub enum SortTarget {
         Key = "KEY",
         Version = 1 "VERSION",
@@ -88,13 +89,9 @@ enumeration! {
         Mod = 3 "MOD",
         Value = 4 "VALUE",
     }
-}
 
-enumeration! {
     pub enum CompareResult { Equal = "EQUAL", Greater = 1 "GREATER", Less = 2 "LESS", NotEqual = 3 "NOT_EQUAL", }
-}
 
-enumeration! {
     pub enum CompareTarget {
         Version = "VERSION",
         Create = 1 "CREATE",
@@ -102,33 +99,19 @@ enumeration! {
         Value = 3 "VALUE",
         Lease = 4 "LEASE",
     }
-}
 
-enumeration! {
     pub enum EventType { Put = "PUT", Delete = 1 "DELETE", }
-}
 
-enumeration! {
     pub enum FilterType { NoPut = "NOPUT", NoDelete = 1 "NODELETE", }
-}
 
-enumeration! {
     pub enum AlarmType { None = "NONE", NoSpace = 1 "NOSPACE", Corrupt = 2 "CORRUPT", }
-}
 
-enumeration! {
     pub enum AlarmAction { Get = "GET", Activate = 1 "ACTIVATE", Deactivate = 2 "DEACTIVATE", }
-}
 
-enumeration! {
     pub enum DowngradeAction { Validate = "VALIDATE", Enable = 1 "ENABLE", Cancel = 2 "CANCEL", }
-}
 
-enumeration! {
     pub enum PermissionType { Read = "READ", Write = 1 "WRITE", ReadWrite = 2 "READWRITE", }
-}
 
-enumeration! {
     pub enum ServingStatus {
         Undecided = "UNKNOWN",
         Serving = 1 "SERVING",

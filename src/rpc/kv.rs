@@ -44,7 +44,7 @@ pub struct KeyValueAt<'a> {
     pub lease: i64,
 }
 
-impl KeyValueAt<'_> {
+impl<'a> KeyValueAt<'a> {
     pub fn write(&self, out: &mut Vec<u8>) {
         self.write_before_value(out);
         member_base64(out, "\"value\":", self.value);
@@ -63,9 +63,7 @@ impl KeyValueAt<'_> {
         member(out, "\"lease\":", &self.lease);
         out.push(b'}');
     }
-}
 
-impl KeyValueAt<'_> {
     /// Writes the fields in their protobuf form.
     pub fn put_fields(&self, out: &mut Writer) {
         out.given_bytes(1, self.key);
@@ -75,9 +73,7 @@ impl KeyValueAt<'_> {
         out.given_bytes(5, self.value);
         out.given(6, self.lease as u64);
     }
-}
 
-impl<'a> KeyValueAt<'a> {
     /// The length of what is written.
     pub fn written_bytes(&self) -> usize {
         let mut others = Vec::new();
