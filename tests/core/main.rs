@@ -15,6 +15,7 @@ mod watch;
 /// The parts of `tests/support` that need no server.
 #[path = "../support"]
 pub mod support {
+    pub mod bugs;
     pub mod disk;
     pub mod golden;
     pub mod runner;

@@ -9,6 +9,8 @@
 
 extern crate solder_core as solder;
 
+#[path = "../support/bugs.rs"]
+pub mod bugs;
 mod checker_tests;
 #[path = "../checkers/mod.rs"]
 pub mod checkers;
@@ -183,7 +185,7 @@ fn writes_go_on_while_a_majority_has_room() {
 fn bugs_are_found() {
     // BUG=ReadByEarlierRound limits the test to this bug.
     let asked = |bug: &Bug| env::var("BUG").map_or(true, |name| name == format!("{bug:?}"));
-    let bugs: Vec<Bug> = Bug::ALL.into_iter().filter(asked).collect();
+    let bugs: Vec<Bug> = bugs::STORE_BUGS.into_iter().filter(asked).collect();
     let (next, missed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {

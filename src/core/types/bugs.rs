@@ -80,27 +80,6 @@ impl Bug {
         Bug::SensorNeverExpires,
         Bug::StateWrittenTwice,
     ];
-
-    /// The bugs that the simulator of the store must find.
-    pub const ALL: [Bug; 17] = [
-        Bug::VoteNotSynced,
-        Bug::AckBeforeSync,
-        Bug::PersistedByIndexAlone,
-        Bug::CommitOlderTerm,
-        Bug::StaleReadAfterElection,
-        Bug::ReadByEarlierRound,
-        Bug::ReadFromPausedLeader,
-        Bug::AppliedTwice,
-        Bug::TruncatedSuffixKept,
-        Bug::TornBatchAccepted,
-        Bug::BatchesShareBlock,
-        Bug::MarksIgnored,
-        Bug::CompactPastTransfer,
-        Bug::DemoteTheLiving,
-        Bug::OldVotes,
-        Bug::RelayUncommitted,
-        Bug::CommitUnmatched,
-    ];
 }
 
 /// The bugs that are switched on: none, except in tests.

@@ -38,8 +38,8 @@ use std::{
 use goldenscript::{Argument, Command, Context};
 use solder::raft::{Envelope, Memory, Message, Options, Refusal, Role};
 use solder::types::{
-    Bug, Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload,
-    ProposalId, Start, Starts, Term,
+    Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
+    Start, Starts, Term,
 };
 
 use crate::raft::{
@@ -652,7 +652,7 @@ fn set_speed(args: &mut Args, slow: &mut BTreeSet<NodeId>) -> Told {
 }
 
 fn bug(name: &str) -> Result<Bugs, Box<dyn Error>> {
-    let bug = Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
+    let bug = crate::support::bugs::STORE_BUGS.into_iter().find(|bug| format!("{bug:?}") == name);
     Ok(Bugs::only(bug.ok_or("no such bug")?))
 }
 

@@ -1,0 +1,23 @@
+//! The deliberate bugs that the simulator of the store must find.
+
+use solder::types::Bug;
+
+pub const STORE_BUGS: [Bug; 17] = [
+    Bug::VoteNotSynced,
+    Bug::AckBeforeSync,
+    Bug::PersistedByIndexAlone,
+    Bug::CommitOlderTerm,
+    Bug::StaleReadAfterElection,
+    Bug::ReadByEarlierRound,
+    Bug::ReadFromPausedLeader,
+    Bug::AppliedTwice,
+    Bug::TruncatedSuffixKept,
+    Bug::TornBatchAccepted,
+    Bug::BatchesShareBlock,
+    Bug::MarksIgnored,
+    Bug::CompactPastTransfer,
+    Bug::DemoteTheLiving,
+    Bug::OldVotes,
+    Bug::RelayUncommitted,
+    Bug::CommitUnmatched,
+];
