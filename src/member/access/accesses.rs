@@ -17,6 +17,7 @@ use crate::{
     auth::{Access, Credential, Rights, SECRET_BYTES, Secret},
     input::Url,
     peer::BoardTls,
+    signal::within,
     types::{
         Bytes, Command, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId, LeaseRemaining, NodeId,
         Revision, TxnOp, from_hex, hex,
@@ -31,7 +32,6 @@ use crate::member::{
     engine::{
         accesses::{BOARD, Value},
         core::Core,
-        event_loop::within,
         handle::Member,
     },
     joining::invitations::InviteError,
@@ -122,7 +122,7 @@ impl Member {
         self.code_noticed(name).await;
         log::info!("made the access {name}");
         // The first access makes all boards serve https. The URL names them, so that the client goes on if this one is lost.
-        within(PUBLISHED_WITHIN, self.engine.until(|core| core.all_serve_https())).await;
+        self.engine.until_within(PUBLISHED_WITHIN, |core| core.all_serve_https()).await;
         let hosts = self.client_hosts();
         let url = format!("https://{}/access/{name}#{secret}.{pin}", hosts.join(","));
         let page_url = format!("https://{}/#{}", hosts[0], code.token());
@@ -250,7 +250,7 @@ impl Member {
         });
         if !left.is_empty() {
             let record = Command::LeaseCheckpoint { leases: left, only_in: None };
-            within(RECORDED_WITHIN, async { drop(self.engine.propose(&record).await) }).await;
+            within(RECORDED_WITHIN, self.engine.propose(&record)).await;
         }
     }
 

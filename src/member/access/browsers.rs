@@ -19,7 +19,7 @@ use crate::{
 
 use crate::member::{
     board::secret::draw,
-    engine::{accesses::Value, event_loop::within, handle::Member},
+    engine::{accesses::Value, handle::Member},
     joining::invitations::InviteError,
     requests::own_keys::{compare, put},
     threads::access_feed::ACCESSES,
@@ -70,7 +70,7 @@ impl Member {
     /// Waits until this board would accept a code that it has just stored.
     pub(super) async fn code_noticed(&self, access: &str) {
         let code = format!("{CODE}{access}");
-        within(NOTICED_WITHIN, self.engine.until(|core| core.accesses.known().contains_key(&code))).await;
+        self.engine.until_within(NOTICED_WITHIN, |core| core.accesses.known().contains_key(&code)).await;
     }
 
     /// Exchanges a one-time code for the secret of a browser. Errors: also a code that is wrong, was used, or has expired.
@@ -94,7 +94,7 @@ impl Member {
         self.end_lease(code_lease).await;
         log::info!("a browser uses the access {access} now");
         let opened = Credential { name: format!("{BROWSER}{access}"), secret };
-        within(NOTICED_WITHIN, self.engine.until(|core| core.rights(&opened).is_some())).await;
+        self.engine.until_within(NOTICED_WITHIN, |core| core.rights(&opened).is_some()).await;
         Ok(opened)
     }
 }

@@ -29,6 +29,7 @@ use crate::{
     budget::Budget,
     peer::{BoardTls, PeerFigures, PeerReach, Peers},
     replica::PeerMessage,
+    signal::within,
     types::{Bytes, Command, MembershipChange, NodeId, Revision, scaled},
 };
 
@@ -317,21 +318,44 @@ impl Engine {
     }
 
     /// Waits until a condition on the engine's state holds.
-    pub(in crate::member) async fn until(&self, holds: impl FnMut(&mut Core) -> bool) {
-        self.until_among(&self.watching, holds).await;
+    pub(in crate::member) async fn until(&self, mut holds: impl FnMut(&mut Core) -> bool) {
+        self.until_among(&self.watching, |core| holds(core).then_some(())).await;
     }
 
-    /// The same for what is waited for all the time: looking at it after each request would cost each request.
-    pub(in crate::member) async fn until_seen_at_a_tick(&self, holds: impl FnMut(&mut Core) -> bool) {
-        self.until_among(&self.watching_ticks, holds).await;
+    /// Like [Engine::until], but waits for at most `limit`. Returns whether the condition was met.
+    pub(in crate::member) async fn until_within(
+        &self,
+        limit: Duration,
+        holds: impl FnMut(&mut Core) -> bool,
+    ) -> bool {
+        within(limit, self.until(holds)).await.is_some()
     }
 
-    async fn until_among(&self, watching: &RefCell<Vec<Waker>>, mut holds: impl FnMut(&mut Core) -> bool) {
+    /// Waits until a leader is known.
+    pub(in crate::member) async fn leader(&self) -> NodeId {
+        self.until_among(&self.watching, |core| core.leader()).await
+    }
+
+    /// Like [Engine::until], but checks only after each tick. For permanent waits, which would otherwise slow down every request.
+    pub(in crate::member) async fn until_seen_at_a_tick(&self, mut holds: impl FnMut(&mut Core) -> bool) {
+        self.find_at_a_tick(|core| holds(core).then_some(())).await;
+    }
+
+    /// Calls `find` now and after each tick, until it returns a value.
+    pub(in crate::member) async fn find_at_a_tick<T>(&self, find: impl FnMut(&mut Core) -> Option<T>) -> T {
+        self.until_among(&self.watching_ticks, find).await
+    }
+
+    async fn until_among<T>(
+        &self,
+        wakers: &RefCell<Vec<Waker>>,
+        mut find: impl FnMut(&mut Core) -> Option<T>,
+    ) -> T {
         poll_fn(|context| {
-            if holds(&mut self.core.borrow_mut()) {
-                return Poll::Ready(());
+            if let Some(found) = find(&mut self.core.borrow_mut()) {
+                return Poll::Ready(found);
             }
-            watching.borrow_mut().push(context.waker().clone());
+            wakers.borrow_mut().push(context.waker().clone());
             Poll::Pending
         })
         .await
@@ -345,15 +369,13 @@ impl Engine {
         }
         self.hand_over().await;
         self.stage.set(Stage::Stopping);
-        let no_longer = self.request_timeout();
-        within(no_longer, self.until(|core| core.is_idle())).await;
+        self.until_within(self.request_timeout(), |core| core.is_idle()).await;
         // The flush may not finish, so the log gets its last jobs first.
         self.threads.log.send_all(&mut self.look(Core::end_log));
         // Entries that the other members go on writing do not delay the stop.
         let applied = self.look(|core| core.positions.applied);
         self.ask(Ask::Store(StoreJob::FlushAll));
-        let flushed = within(STOP_FLUSH_MAX, self.until(|core| core.positions.flushed >= applied)).await;
-        if !flushed {
+        if !self.until_within(STOP_FLUSH_MAX, |core| core.positions.flushed >= applied).await {
             log::warn!("stopping without a last flush: the log holds what it would have written");
         }
         let peers = self.peers.borrow_mut().take();
@@ -375,7 +397,7 @@ impl Engine {
                 self.until(|core| !core.is_leader() && core.leader().is_some()).await;
             }
         };
-        if !within(2 * self.look(|core| core.options.election), handed_over).await {
+        if within(2 * self.look(|core| core.options.election), handed_over).await.is_none() {
             log::warn!("no other member took over leadership in time");
         }
     }
@@ -501,11 +523,6 @@ impl Clock {
 
 /// How long a stop may flush. systemd kills after 90 s unless it is told otherwise.
 const STOP_FLUSH_MAX: Duration = Duration::from_secs(20);
-
-/// True: the work was done in time.
-pub(in crate::member) async fn within(time: Duration, work: impl Future<Output = ()>) -> bool {
-    crate::signal::within(time, work).await.is_some()
-}
 
 /// Runs the member until it stops or fails.
 pub(in crate::member) async fn run(engine: Rc<Engine>) -> Result<(), Failure> {

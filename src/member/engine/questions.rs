@@ -14,12 +14,13 @@ use futures_lite::future::or;
 use crate::{
     peer::PeerEvent,
     replica::{PeerMessage, Question, Reply, UNASKED},
+    signal::within,
     types::NodeId,
 };
 
 use crate::member::threads::reply::Slot;
 
-use super::event_loop::{Ask, Engine, within};
+use super::event_loop::{Ask, Engine};
 
 /// The most questions of other members that are being answered at one time, about 1 KB each. A member whose question was
 /// dropped asks again.
@@ -89,29 +90,19 @@ impl Drop for Asked<'_> {
 }
 
 impl Engine {
-    /// Waits until there is a leader.
-    pub(in crate::member) async fn leader(&self) -> NodeId {
-        let mut leader = None;
-        self.until(|core| {
-            leader = core.leader();
-            leader.is_some()
-        })
-        .await;
-        leader.expect("waited for")
-    }
-
     pub(in crate::member) async fn ask_of(&self, to: NodeId, question: Question) -> Option<Reply> {
         let slot = Slot::new();
         let number = self.questions.borrow_mut().expect_reply(slot.clone());
         let _asked = Asked { questions: &self.questions, number };
         let from = self.identity.member;
         self.ask(Ask::Say(PeerMessage::Question { from, to, number, question }));
-        let mut reply = None;
-        let replied = async { reply = Some(slot.get().await) };
+        let replied = async { Some(slot.get().await) };
         let leader = self.look(|core| core.leader());
-        let is_changed = self.until(|core| core.leader() != leader);
-        within(AGAIN_AFTER, or(replied, is_changed)).await;
-        reply.filter(|reply| *reply != Reply::NotLeading)
+        let is_changed = async {
+            self.until(|core| core.leader() != leader).await;
+            None
+        };
+        within(AGAIN_AFTER, or(replied, is_changed)).await?.filter(|reply| *reply != Reply::NotLeading)
     }
 }
 

@@ -7,6 +7,7 @@ use smol::lock::MutexGuardArc;
 
 use crate::{
     peer::{BoardTls, PeerListener, PeerUrl, Tls},
+    signal::within,
     types::{Bytes, Command, Error, LeaseId, hex},
 };
 
@@ -16,7 +17,7 @@ use crate::member::{
         options::Reach,
         secret::draw,
     },
-    engine::{core::autopilot, event_loop::within, handle::Member},
+    engine::{core::autopilot, handle::Member},
 };
 
 use super::{
@@ -130,16 +131,15 @@ impl Member {
         if self.engine.has_ca_key() {
             return Ok(());
         }
-        let mut told = Err("no answer in time".to_owned());
         let asking = async {
-            told = if self.lacks_ca_key() {
+            if self.lacks_ca_key() {
                 self.fetch_ca_key(None).await
             } else {
                 self.ask_for_own_certificate().await
-            };
+            }
         };
-        within(self.engine.request_timeout(), asking).await;
-        told.map_err(|trouble| {
+        let told = within(self.engine.request_timeout(), asking).await;
+        told.unwrap_or_else(|| Err("no answer in time".to_owned())).map_err(|trouble| {
             InviteError::Refused(format!(
                 "no reachable voter has the CA key, so no board could join by a URL: {trouble}; if the key is lost for good, \
                  --force-new-cluster on one board makes a new cluster of its data, which others can join"

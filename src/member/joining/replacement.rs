@@ -20,10 +20,11 @@ use async_io::Timer;
 use crate::{
     autopilot::{Contact, span},
     rpc::conditions::NOT_REPLACED,
+    signal::within,
     types::{Error, NodeId},
 };
 
-use crate::member::engine::{event_loop::within, handle::Member};
+use crate::member::engine::handle::Member;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 

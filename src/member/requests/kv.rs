@@ -4,6 +4,7 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 use crate::{
     budget::Share,
+    signal::within,
     store::{self, RangeCursor, ReadError},
     types::{AlarmKind, AlarmRequest, Command, Error, NodeId, Outcome, RangeRequest, Revision, Term},
 };
@@ -11,7 +12,7 @@ use crate::{
 use crate::member::{
     engine::{
         core::{Core, what_is},
-        event_loop::{Ask, Engine, Proposer, within},
+        event_loop::{Ask, Engine, Proposer},
         handle::{Applied, Header, Member},
         metrics::Figures,
     },
@@ -63,7 +64,7 @@ impl Engine {
 
     /// Waits for some work, but no longer than for the answer to a request.
     pub(super) async fn in_time(&self, work: impl Future<Output = ()>) -> Result<(), Error> {
-        if within(self.request_timeout(), work).await { Ok(()) } else { Err(Error::Timeout) }
+        within(self.request_timeout(), work).await.ok_or(Error::Timeout)
     }
 
     async fn replayed(&self) {
@@ -302,7 +303,7 @@ impl Member {
         // The transfer ends after one election timeout. Another election may follow, which any member can win.
         let no_longer = 2 * self.engine.look(|core| core.options.election);
         let led = self.engine.until(|core| core.leader() == Some(to));
-        if within(no_longer, led).await { Ok(()) } else { Err(Error::TransferTimeout) }
+        within(no_longer, led).await.ok_or(Error::TransferTimeout)
     }
 
     pub async fn status(&self) -> Result<Status, Error> {

@@ -21,11 +21,12 @@ use smol::LocalExecutor;
 
 use crate::{
     replica::{PeerMessage, Question, Reply},
+    signal::within,
     types::{Error, NodeId},
 };
 
 use crate::member::engine::{
-    event_loop::{Ask, Engine, within},
+    event_loop::{Ask, Engine},
     handle::Member,
 };
 
@@ -38,7 +39,6 @@ impl Member {
         if self.engine.is_stopping() {
             return Err(Error::NoLeader);
         }
-        let mut result = Err(Error::Timeout);
         let asking = async {
             loop {
                 let leader = self.engine.leader().await;
@@ -48,14 +48,12 @@ impl Member {
                     self.engine.ask_of(leader, question.clone()).await.ok_or(Error::NotLeader)
                 };
                 if !is_worth_another(&reply) {
-                    result = reply;
-                    return;
+                    return reply;
                 }
                 Timer::after(PAUSE).await;
             }
         };
-        within(self.engine.request_timeout(), asking).await;
-        result
+        within(self.engine.request_timeout(), asking).await.unwrap_or(Err(Error::Timeout))
     }
 }
 

@@ -13,6 +13,7 @@ use crate::{
     logging::with_names,
     peer::{PeerFigures, PeerUrl},
     replica::{Question, Reply},
+    signal::within,
     types::{
         Bytes, ClusterChange, ClusterRow, Command, Error, MemberRow, MembershipChange, NodeId, RoleChange,
     },
@@ -22,7 +23,7 @@ use crate::member::{
     board::ids::id_of,
     engine::{
         core::autopilot,
-        event_loop::{Ask, Proposer, within},
+        event_loop::{Ask, Proposer},
         handle::{Member, MemberInfo},
     },
 };
@@ -239,7 +240,7 @@ impl Member {
     /// Waits until the founder's settings apply: no other board joins before that.
     pub(in crate::member) async fn settled(&self) -> Result<(), Error> {
         let settled = self.engine.until(|core| core.founding().is_none());
-        if within(self.engine.request_timeout(), settled).await { Ok(()) } else { Err(Error::NotReady) }
+        within(self.engine.request_timeout(), settled).await.ok_or(Error::NotReady)
     }
 
     /// The second voter has to agree to its own addition, and it can only do so once it has been told of it. So the first voter

@@ -13,15 +13,13 @@ use std::{
 
 use crate::{
     budget::{Budget, Share},
+    signal::within,
     store::{HashAt, RangeCursor, RangeSlice, ReadError, RevRecord, SliceLimits},
     types::{Error, KeyRange, KeyRev, RangeAt, RangeRequest, Revision},
 };
 
 use crate::member::{
-    engine::{
-        event_loop::{Engine, within},
-        handle::Member,
-    },
+    engine::{event_loop::Engine, handle::Member},
     threads::{pins::Pin, store_thread::StoreThread},
 };
 
@@ -174,9 +172,8 @@ async fn share_for(engine: &Engine, bytes: u64) -> Result<Option<Share>, Error> 
 
 /// Waits for a share of a budget, but not for ever.
 pub(super) async fn share_of(budget: &Rc<Budget>, bytes: u64) -> Result<Share, Error> {
-    let (mut share, bytes) = (None, usize::try_from(bytes).unwrap_or(usize::MAX));
-    within(SHARE_PATIENCE, async { share = Some(budget.share(bytes).await) }).await;
-    share.ok_or(Error::TooManyRequests)
+    let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    within(SHARE_PATIENCE, budget.share(bytes)).await.ok_or(Error::TooManyRequests)
 }
 
 fn bytes_of(slice: &RangeSlice) -> u64 {

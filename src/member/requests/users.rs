@@ -13,7 +13,6 @@ use crate::{
 };
 
 use crate::member::engine::{
-    event_loop::within,
     handle::Member,
     logins::{Login, make_token, maker},
 };
@@ -35,7 +34,7 @@ impl Member {
 
     pub async fn change_users(&self, change: AuthChange) -> Result<(), Error> {
         let command = Command::Auth(change);
-        within(LEVEL_WITHIN, self.engine.until(|core| core.is_known_to_all(&command))).await;
+        self.engine.until_within(LEVEL_WITHIN, |core| core.is_known_to_all(&command)).await;
         self.propose_for_client(&command).await.map(drop)
     }
 

@@ -16,10 +16,11 @@ use crate::{
     logging::Reminder,
     peer::BoardTls,
     replica::{Question, Reply},
+    signal::within,
     types::NodeId,
 };
 
-use crate::member::engine::{core::Core, event_loop::within, handle::Member};
+use crate::member::engine::{core::Core, handle::Member};
 
 /// A voter without the key asks for it this often.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -48,13 +49,7 @@ pub(in crate::member) async fn fetch_when_needed<T>(member: Member) -> T {
 /// The leader has learners fetch the key before they become voters, as long as the member runs.
 pub(in crate::member) async fn give_to_learners<T>(member: Member) -> T {
     loop {
-        let mut next = None;
-        let wanted = |core: &mut Core| {
-            next = core.keyless().first().copied();
-            next.is_some()
-        };
-        member.engine.until_seen_at_a_tick(wanted).await;
-        let id = next.expect("waited for");
+        let id = member.engine.find_at_a_tick(|core| core.keyless().first().copied()).await;
         let reply = member.engine.ask_of(id, Question::CaKey).await;
         let has_key = matches!(reply, Some(Reply::CaKey(true)));
         member.engine.look(|core| core.note_key(id, has_key));

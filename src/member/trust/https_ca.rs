@@ -92,14 +92,8 @@ impl Member {
     /// Takes part in this as long as the member runs.
     pub(in crate::member) async fn tend_https_ca<T>(&self) -> T {
         loop {
-            let mut step = None;
-            self.engine
-                .until_seen_at_a_tick(|core| {
-                    step = self.step(core);
-                    step.is_some()
-                })
-                .await;
-            if let Err(error) = self.take(step.expect("waited for")).await {
+            let step = self.engine.find_at_a_tick(|core| self.step(core)).await;
+            if let Err(error) = self.take(step).await {
                 log::debug!("the new CA for https has to wait: {error}");
             }
             Timer::after(PAUSE).await;

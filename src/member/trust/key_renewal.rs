@@ -22,12 +22,7 @@ use crate::{
 };
 
 use crate::member::{
-    engine::{
-        accesses::RENEWAL,
-        core::Core,
-        event_loop::{Engine, within},
-        handle::Member,
-    },
+    engine::{accesses::RENEWAL, core::Core, event_loop::Engine, handle::Member},
     requests::own_keys::put,
     threads::access_feed::ACCESSES,
 };
@@ -90,7 +85,7 @@ impl Member {
         self.change(Vec::new(), vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
         let refusal = |core: &Core| core.accesses.renewal(id).filter(|why| !why.is_empty()).cloned();
         let ended = |core: &mut Core| key_of(core).as_ref() != Some(&before) || refusal(core).is_some();
-        within(ANSWERED_WITHIN, self.engine.until(ended)).await;
+        self.engine.until_within(ANSWERED_WITHIN, ended).await;
         let (key, why) = self.engine.look(|core| (key_of(core), refusal(core)));
         // A member that comes back next week must not renew its key then.
         self.change(Vec::new(), vec![delete(row)]).await?;
