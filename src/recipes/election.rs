@@ -3,13 +3,10 @@
 use crate::{
     member::Member,
     store::RevRecord,
-    types::{
-        Bytes, Command, DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision,
-        SortOrder, TxnOp, TxnRequest,
-    },
+    types::{Bytes, Error, LeaseId, PutRequest, RangeRequest, Revision, SortOrder, TxnOp},
 };
 
-use super::queue::{below, by_creation, created_at, first, outcome};
+use super::queue::{below, by_creation, created_at, delete, first, only_if};
 
 /// The leader's key with its value, and the store's revision. `serializable`: as this board's own store has it.
 pub async fn leader(
@@ -32,25 +29,12 @@ pub async fn proclaim(
 ) -> Result<Option<Revision>, Error> {
     let put =
         PutRequest { key: key.clone(), value, lease, ignore_lease: lease.is_none(), ..PutRequest::default() };
-    let (succeeded, revision) = if_created_at(member, key, created, TxnOp::Put(put)).await?;
+    let (succeeded, revision) = only_if(member, vec![created_at(key, created)], TxnOp::Put(put)).await?;
     Ok(succeeded.then_some(revision))
 }
 
 /// Deletes a candidate's key, unless it is gone or was created again. Returns the store's revision.
 pub async fn resign(member: &Member, key: &Bytes, created: Revision) -> Result<Revision, Error> {
-    let delete = DeleteRangeRequest { range: KeyRange::single(key.clone()), prev_kv: false };
-    let (_, revision) = if_created_at(member, key, created, TxnOp::DeleteRange(delete)).await?;
+    let (_, revision) = only_if(member, vec![created_at(key, created)], delete(key)).await?;
     Ok(revision)
-}
-
-async fn if_created_at(
-    member: &Member,
-    key: &Bytes,
-    created: Revision,
-    op: TxnOp,
-) -> Result<(bool, Revision), Error> {
-    let txn = TxnRequest { compare: vec![created_at(key, created)], success: vec![op], failure: Vec::new() };
-    let applied = member.propose(Command::Txn(txn)).await?;
-    let outcome = outcome(&applied);
-    Ok((outcome.succeeded, outcome.revision))
 }

@@ -122,16 +122,10 @@ impl Place {
     /// another board meanwhile, and have got the lock there.
     pub async fn leave(&self) -> Result<(), Error> {
         while let (Some(before), _) = self.before().await? {
-            let delete = DeleteRangeRequest { range: KeyRange::single(self.key.clone()), prev_kv: false };
             let still_waits =
                 vec![created_at(&before.key, before.create), created_at(&self.key, self.created)];
-            let txn = TxnRequest {
-                compare: still_waits,
-                success: vec![TxnOp::DeleteRange(delete)],
-                failure: Vec::new(),
-            };
-            let applied = self.member.propose(Command::Txn(txn)).await?;
-            if outcome(&applied).succeeded || self.check(false).await.is_err() {
+            let (has_left, _) = only_if(&self.member, still_waits, delete(&self.key)).await?;
+            if has_left || self.check(false).await.is_err() {
                 break;
             }
         }
@@ -176,7 +170,22 @@ pub(super) fn created_at(key: &Bytes, revision: Revision) -> Compare {
     Compare { range: KeyRange::single(key.clone()), result: CompareResult::Equal, value }
 }
 
-pub(super) fn outcome(applied: &Applied) -> &TxnOutcome {
+pub(super) fn delete(key: &Bytes) -> TxnOp {
+    TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key.clone()), prev_kv: false })
+}
+
+/// Runs `op` if all comparisons hold. Returns whether they held, and the revision of the store afterwards.
+pub(super) async fn only_if(
+    member: &Member,
+    compare: Vec<Compare>,
+    op: TxnOp,
+) -> Result<(bool, Revision), Error> {
+    let txn = TxnRequest { compare, success: vec![op], failure: Vec::new() };
+    let TxnOutcome { succeeded, revision, .. } = *outcome(&member.propose(Command::Txn(txn)).await?);
+    Ok((succeeded, revision))
+}
+
+fn outcome(applied: &Applied) -> &TxnOutcome {
     match &applied.outcome {
         Outcome::Txn(outcome) => outcome,
         outcome => unreachable!("a transaction led to {outcome:?}"),

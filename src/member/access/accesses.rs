@@ -19,8 +19,8 @@ use crate::{
     peer::BoardTls,
     signal::within,
     types::{
-        Bytes, Command, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId, LeaseRemaining, NodeId,
-        Revision, TxnOp, from_hex, hex,
+        Bytes, Command, CompareValue, Error, KeyRange, LeaseId, LeaseRemaining, NodeId, Revision, from_hex,
+        hex,
     },
 };
 
@@ -35,7 +35,7 @@ use crate::member::{
         handle::Member,
     },
     joining::invitations::InviteError,
-    requests::own_keys::{compare, put},
+    requests::own_keys::{compare, delete, put},
     threads::access_feed::ACCESSES,
 };
 
@@ -182,10 +182,9 @@ impl Member {
             return Ok(false);
         };
         let key = format!("{ACCESSES}{name}");
-        let delete = DeleteRangeRequest { range: KeyRange::single(key.as_bytes()), prev_kv: false };
         let code_lease = self.code_lease(name);
         let [browser, code] = without_browser(name);
-        self.change(Vec::new(), vec![TxnOp::DeleteRange(delete), browser, code]).await?;
+        self.change(Vec::new(), vec![delete(KeyRange::single(key.as_bytes())), browser, code]).await?;
         self.end_lease(known.lease).await;
         self.end_lease(code_lease).await;
         log::info!("revoked the access {name}");

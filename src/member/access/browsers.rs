@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use crate::{
     auth::{Access, BROWSER, Credential, Rights, Secret},
-    types::{CompareValue, DeleteRangeRequest, KeyRange, LeaseId, TxnOp},
+    types::{CompareValue, KeyRange, LeaseId, TxnOp},
 };
 
 use crate::member::{
     board::secret::draw,
     engine::{accesses::Value, handle::Member},
     joining::invitations::InviteError,
-    requests::own_keys::{compare, put},
+    requests::own_keys::{compare, delete, put},
     threads::access_feed::ACCESSES,
 };
 
@@ -40,10 +40,7 @@ fn key_of(kind: &str, access: &str) -> String {
 
 /// Deletes the secret of the browser that uses this access, and a code that was not used.
 pub(super) fn without_browser(access: &str) -> [TxnOp; 2] {
-    [BROWSER, CODE].map(|kind| {
-        let range = KeyRange::single(key_of(kind, access).as_bytes());
-        TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false })
-    })
+    [BROWSER, CODE].map(|kind| delete(KeyRange::single(key_of(kind, access).as_bytes())))
 }
 
 impl Member {

@@ -22,14 +22,14 @@ use serde::{Deserialize, Serialize};
 use crate::{
     peer::Known,
     types::{
-        Bytes, ClusterId, Command, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId, NodeId,
-        RangeRequest, Revision, TxnOp, from_hex, hex,
+        Bytes, ClusterId, Command, CompareValue, Error, KeyRange, LeaseId, NodeId, RangeRequest, Revision,
+        TxnOp, from_hex, hex,
     },
 };
 
 use crate::member::{
     engine::{core::Core, handle::Member},
-    requests::own_keys::{compare, put},
+    requests::own_keys::{compare, delete, put},
 };
 
 const TOKENS: &str = "/_solder/join/";
@@ -306,10 +306,6 @@ pub(in crate::member) async fn seal_when_possible<T>(member: Member) -> T {
         }
         member.engine.until_seen_at_a_tick(|core| !core.is_leader()).await;
     }
-}
-
-fn delete(range: KeyRange) -> TxnOp {
-    TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false })
 }
 
 fn token_key(id: &str) -> String {

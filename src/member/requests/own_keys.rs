@@ -3,8 +3,8 @@
 use crate::{
     member::engine::handle::Member,
     types::{
-        Bytes, Command, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, PutRequest, TxnOp,
-        TxnRequest,
+        Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
+        PutRequest, TxnOp, TxnRequest,
     },
 };
 
@@ -24,6 +24,10 @@ impl Member {
 
 pub(in crate::member) fn compare(key: &str, value: CompareValue) -> Compare {
     Compare { range: KeyRange::single(key.as_bytes()), result: CompareResult::Equal, value }
+}
+
+pub(in crate::member) fn delete(range: KeyRange) -> TxnOp {
+    TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false })
 }
 
 pub(in crate::member) fn put(key: String, value: Bytes, lease: LeaseId) -> TxnOp {

@@ -15,7 +15,7 @@ use async_io::Timer;
 
 use crate::{
     peer::BoardTls,
-    types::{Bytes, DeleteRangeRequest, Error, KeyRange, LeaseId, TxnOp, hex},
+    types::{Bytes, Error, KeyRange, LeaseId, TxnOp, hex},
 };
 
 use crate::member::{
@@ -25,7 +25,7 @@ use crate::member::{
         handle::Member,
         https_ca::{HttpsCa, ROW, Row},
     },
-    requests::own_keys::put,
+    requests::own_keys::{delete, put},
     threads::access_feed::ACCESSES,
 };
 
@@ -125,8 +125,7 @@ impl Member {
     }
 
     async fn tell_https_ca(&self, ca: &[u8]) -> Result<(), Error> {
-        let range = KeyRange::prefix(format!("{ACCESSES}{ROW}.").as_bytes());
-        let agreed = TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
+        let agreed = delete(KeyRange::prefix(format!("{ACCESSES}{ROW}.").as_bytes()));
         let row = Row { wanted: String::new(), certificate: hex(ca), ..self.https_ca_row() };
         self.write_row(&row, vec![agreed]).await
     }

@@ -16,14 +16,12 @@ use async_io::Timer;
 
 use crate::{
     peer::{BoardTls, NextKey},
-    types::{
-        Bytes, Command, DeleteRangeRequest, Error, KeyRange, LeaseId, MemberRow, NodeId, TxnOp, hex, step,
-    },
+    types::{Bytes, Command, Error, KeyRange, LeaseId, MemberRow, NodeId, hex, step},
 };
 
 use crate::member::{
     engine::{accesses::RENEWAL, core::Core, event_loop::Engine, handle::Member},
-    requests::own_keys::put,
+    requests::own_keys::{delete, put},
     threads::access_feed::ACCESSES,
 };
 
@@ -88,7 +86,7 @@ impl Member {
         self.engine.until_within(ANSWERED_WITHIN, ended).await;
         let (key, why) = self.engine.look(|core| (key_of(core), refusal(core)));
         // A member that comes back next week must not renew its key then.
-        self.change(Vec::new(), vec![delete(row)]).await?;
+        self.change(Vec::new(), vec![delete(KeyRange::single(&*row))]).await?;
         match (key, why) {
             (Some(key), _) if key != before => Ok(key),
             (_, Some(why)) => Err(RenewalError::Refused(String::from_utf8_lossy(&why).into_owned())),
@@ -107,7 +105,7 @@ impl Member {
         loop {
             self.until_accesses(|core| core.accesses.renewal(me).is_some_and(|why| why.is_empty())).await;
             let told = match self.renew_key().await {
-                Ok(_) => self.change(Vec::new(), vec![delete(renewal_key(me))]).await,
+                Ok(_) => self.change(Vec::new(), vec![delete(KeyRange::single(&*renewal_key(me)))]).await,
                 Err(error) => {
                     let why = match error {
                         RenewalError::Refused(why) => why,
@@ -189,11 +187,6 @@ impl Member {
 
 fn renewal_key(member: NodeId) -> String {
     format!("{ACCESSES}{RENEWAL}{member}")
-}
-
-fn delete(key: String) -> TxnOp {
-    let range = KeyRange::single(key.as_bytes());
-    TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false })
 }
 
 /// The hardware mark of a known row stays as it is. One that was removed, because another board has the same, must not come
