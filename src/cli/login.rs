@@ -22,7 +22,7 @@ use super::{Failure, Globals, Output, pasted};
 use crate::{
     client::{Client, Endpoint, Security},
     input::{self, Url},
-    member::AccessUrl,
+    member::{AccessUrl, distinct},
     rpc::{KnownMember, KnownMembersResponse},
     system::write_whole,
     tls::{Trust, pem, sha256},
@@ -242,9 +242,8 @@ fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
             published.push(place);
         }
     }
-    let all = published.into_iter().chain(known.iter().cloned()).chain(guessed);
-    let (names, addresses): (Vec<String>, Vec<String>) = all.partition(|place| is_name(place));
-    let (mut names, mut addresses) = (distinct(names), distinct(addresses));
+    let all = distinct(published.into_iter().chain(known.iter().cloned()).chain(guessed));
+    let (mut names, mut addresses): (Vec<_>, Vec<_>) = all.into_iter().partition(|place| is_name(place));
     names.truncate(NAMES_MAX);
     addresses.truncate(BOARDS_MAX - names.len());
     [addresses, names].concat()
@@ -254,16 +253,6 @@ fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
 fn is_name(place: &str) -> bool {
     let host = place.rsplit_once(':').map_or(place, |(host, _)| host);
     host.trim_matches(['[', ']']).split('%').next().is_some_and(|host| host.parse::<IpAddr>().is_err())
-}
-
-fn distinct(places: Vec<String>) -> Vec<String> {
-    let mut distinct: Vec<String> = Vec::new();
-    for place in places {
-        if !distinct.contains(&place) {
-            distinct.push(place);
-        }
-    }
-    distinct
 }
 
 pub(super) fn logout() -> Result<(), Failure> {

@@ -38,6 +38,7 @@ mod startup;
 mod threads;
 mod trust;
 
+pub(crate) use self::board::addresses::distinct;
 pub use crate::{
     peer::{CaCopy, PeerFigures},
     snapshot::Content,

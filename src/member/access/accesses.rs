@@ -26,7 +26,7 @@ use crate::{
 
 use crate::member::{
     board::{
-        addresses::{addresses, as_host},
+        addresses::{addresses, as_host, distinct},
         secret::draw,
     },
     engine::{
@@ -303,12 +303,7 @@ impl Member {
         let others = self.members_here().into_iter().filter(|info| info.id != self.id());
         let others = others.flat_map(|info| info.client_urls);
         let others = others.filter_map(|url| Url::https_host(&url));
-        let mut hosts: Vec<String> = Vec::new();
-        for host in own.take(HOSTS_MAX / 2).chain(others) {
-            if !hosts.contains(&host) {
-                hosts.push(host);
-            }
-        }
+        let mut hosts = distinct(own.take(HOSTS_MAX / 2).chain(others));
         if hosts.is_empty() {
             hosts.push(format!("localhost:{port}"));
         }

@@ -70,7 +70,7 @@ pub fn addresses() -> Vec<IpAddr> {
 }
 
 /// Each of them once, where it comes first.
-pub(in crate::member) fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
+pub(crate) fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
     let mut found = Vec::new();
     for one in all {
         if !found.contains(&one) {

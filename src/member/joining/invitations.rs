@@ -13,7 +13,7 @@ use crate::{
 
 use crate::member::{
     board::{
-        addresses::{address_outward, addresses},
+        addresses::{address_outward, addresses, distinct},
         options::Reach,
         secret::draw,
     },
@@ -167,12 +167,9 @@ impl Member {
                 info.peer_urls.into_iter().take(1).collect()
             };
             let urls = urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).filter(|url| url.is_tls);
-            for host in urls.map(|url| url.to_string().trim_start_matches("https://").to_owned()) {
-                if !hosts.contains(&host) {
-                    hosts.push(host);
-                }
-            }
+            hosts.extend(urls.map(|url| url.to_string().trim_start_matches("https://").to_owned()));
         }
+        let mut hosts = distinct(hosts.into_iter());
         hosts.truncate(HOSTS_MAX);
         hosts
     }

@@ -1,7 +1,6 @@
 //! The certificate with which this board serves clients by https: made by the cluster's CA, and renewed in time.
 
 use std::{
-    net::IpAddr,
     sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
@@ -18,7 +17,7 @@ use crate::{
 };
 
 use crate::member::{
-    board::addresses::{addresses, as_host},
+    board::addresses::{addresses, distinct},
     engine::handle::Member,
 };
 
@@ -80,21 +79,12 @@ impl Member {
         let host = host_name();
         let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
         let own = [short(&host), host.to_ascii_lowercase(), short(&self.name())];
-        let mut names: Vec<String> = Vec::new();
         let named = own.iter().flat_map(|name| {
             if name.contains('.') { vec![name.clone()] } else { vec![name.clone(), format!("{name}.local")] }
         });
-        let addresses = addresses().into_iter().map(|address| match address {
-            IpAddr::V4(_) => as_host(address),
-            IpAddr::V6(_) => address.to_string(),
-        });
-        for name in named.chain(addresses).chain(HERE.map(str::to_owned)) {
-            let is_name = rustls::pki_types::ServerName::try_from(name.as_str()).is_ok();
-            if is_name && !names.contains(&name) {
-                names.push(name);
-            }
-        }
-        names
+        let addresses = addresses().into_iter().map(|address| address.to_string());
+        let is_valid = |name: &String| rustls::pki_types::ServerName::try_from(name.as_str()).is_ok();
+        distinct(named.chain(addresses).chain(HERE.map(str::to_owned)).filter(is_valid))
     }
 
     /// `None`: the one that is used is still good. `asked`: when a voter was last asked for one.
