@@ -12,7 +12,7 @@ use super::{
     nearest::suggestion,
 };
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Profile {
     pub name: String,
     pub description: String,
@@ -75,12 +75,7 @@ impl Profile {
     }
 
     fn parse(name: &str, file: &[u8]) -> Result<Profile, String> {
-        let mut profile = Profile {
-            name: name.into(),
-            description: String::new(),
-            models: Vec::new(),
-            entries: Vec::new(),
-        };
+        let mut profile = Profile { name: name.into(), ..Profile::default() };
         for entry in file::entries(file)? {
             match entry.key.as_str() {
                 _ if entry.table.is_some() => {

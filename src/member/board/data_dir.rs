@@ -55,7 +55,7 @@ const HEAD: &str =
     "# This member's identity, written by Solder. Do not edit it, and do not copy it to another board.\n";
 
 /// The identity of this member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::member) struct Identity {
     pub(in crate::member) cluster: ClusterId,
     pub(in crate::member) member: NodeId,

@@ -25,7 +25,7 @@ use super::{core::Core, handle::Member, https_ca::HttpsCa};
 /// ```text
 ///   /_solder/access/laptop      {"hash":"9f86..","read_only":false,"prefix":"","cluster":"8e9e05c52164694d"}
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::member) struct Value {
     /// SHA-256 of the secret.
     hash: String,
@@ -53,14 +53,7 @@ impl Value {
     pub(in crate::member) fn new(access: &Access, cluster: ClusterId) -> Value {
         let Access { hash, rights: Rights { read_only, prefix } } = access;
         let (read_only, prefix) = (*read_only, hex(prefix));
-        Value {
-            hash: hex(hash),
-            read_only,
-            prefix,
-            cluster: cluster.to_string(),
-            until_s: 0,
-            https_key: String::new(),
-        }
+        Value { hash: hex(hash), read_only, prefix, cluster: cluster.to_string(), ..Value::default() }
     }
 
     pub(in crate::member) fn of_board(self, https_key: &str) -> Value {

@@ -17,7 +17,7 @@ use crate::{
     replica::{Replica, boot},
     signal::Apart,
     store::{Backend, Lmdb, Store, StoreError},
-    types::{Bytes, ClusterId, ClusterRow, Command, MemberRow, Membership, NodeId, Starts},
+    types::{Bytes, ClusterId, ClusterRow, Command, MemberRow, Membership, NodeId},
     wal::{self, Directory, Disk, Record, Recovered, Wal},
 };
 
@@ -227,20 +227,7 @@ fn founder_by_key(formation: &Formation, name: String) -> Identity {
 }
 
 pub(super) fn founder_as(cluster: ClusterId, member: NodeId, name: String) -> Identity {
-    let (incarnation, starts) = (draw(), Starts::default());
-    Identity {
-        cluster,
-        member,
-        name,
-        host_name: None,
-        former_name: None,
-        replaces: None,
-        incarnation,
-        becomes: None,
-        is_forced: false,
-        founded_s: now_s(),
-        starts,
-    }
+    Identity { cluster, member, name, incarnation: draw(), founded_s: now_s(), ..Identity::default() }
 }
 
 /// The founder alone, with the settings for the boards that will join.
