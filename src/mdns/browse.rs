@@ -6,11 +6,11 @@ use std::{
     time::Duration,
 };
 
-use async_io::{Async, Timer};
-use futures_lite::future::or;
+use async_io::Async;
 use rustix::net::sockopt;
 
 use super::{GROUP_V4, GROUP_V6, PACKET_BYTES_MAX, PORT, words};
+use crate::signal::within;
 
 /// Boards answer at once; a slow Wi-Fi takes longer.
 const PATIENCE: Duration = Duration::from_millis(800);
@@ -62,10 +62,7 @@ async fn listen(socket: &Async<UdpSocket>, mut take: impl FnMut(&[u8], SocketAdd
             && take(&packet[..bytes], sender)
         {}
     };
-    or(listening, async {
-        Timer::after(PATIENCE).await;
-    })
-    .await;
+    within(PATIENCE, listening).await;
 }
 
 /// Sends the question from each IPv4 address, or, if there is none, from the first IPv6 address: members answer on both, and

@@ -6,18 +6,15 @@
 //!   existing           round after round, until an answer tells as which member this board joins, or all answers are refusals
 //! ```
 
-use std::{
-    rc::Rc,
-    time::{Duration, Instant, SystemTime},
-};
+use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
-use smol::LocalExecutor;
 
 use crate::{
     config::Settings,
     member::{self, Options, Start},
     peer::{Asker, MemberList, PeerUrl, Tls},
+    signal::join_all,
 };
 
 use super::{held::Trouble, waiting::Waiting};
@@ -52,13 +49,12 @@ pub(super) fn start(settings: &Settings, options: &Options, waiting: &Waiting<'_
             Ok(options.start.clone())
         };
     }
-    let executor = Rc::new(LocalExecutor::new());
-    let asker = Rc::new(Asker::new(settings.peer_tls.clone().map(Tls::Files), SystemTime::now)?);
-    let asking = Asking { asker, others, executor: executor.clone() };
+    let asker = Asker::new(settings.peer_tls.clone().map(Tls::Files), SystemTime::now)?;
+    let asking = Asking { asker, others };
     if settings.joins_existing {
-        waiting.during(executor.run(asking.join(settings, options, waiting)))
+        waiting.during(asking.join(settings, options, waiting))
     } else {
-        async_io::block_on(executor.run(asking.found(options)))?;
+        async_io::block_on(asking.found(options))?;
         Ok(options.start.clone())
     }
 }
@@ -69,24 +65,14 @@ fn others(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, String> {
 }
 
 struct Asking {
-    asker: Rc<Asker>,
+    asker: Asker,
     others: Vec<Vec<PeerUrl>>,
-    executor: Rc<LocalExecutor<'static>>,
 }
 
 impl Asking {
     /// Asks all at the same time. Returns the answers, or why there is none.
     async fn round(&self) -> Vec<Result<MemberList, String>> {
-        let ask = |urls: &Vec<PeerUrl>| {
-            let (asker, urls) = (self.asker.clone(), urls.clone());
-            self.executor.spawn(async move { asker.ask(&urls, ANSWER_MAX).await })
-        };
-        let asked: Vec<_> = self.others.iter().map(ask).collect();
-        let mut answers = Vec::new();
-        for answer in asked {
-            answers.push(answer.await);
-        }
-        answers
+        join_all(self.others.iter().map(|urls| self.asker.ask(urls, ANSWER_MAX))).await
     }
 
     async fn found(self, options: &Options) -> Result<(), Trouble> {

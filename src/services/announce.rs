@@ -17,7 +17,7 @@ use super::{
 use crate::{
     mdns::{self, Network, SharedNames},
     member::{Cluster, addresses_towards_neighbours},
-    signal::{Signal, moment},
+    signal::{Signal, join_all, moment},
     system::is_own_address,
     types::KeyRange,
 };
@@ -103,12 +103,9 @@ fn names_of(services: &BTreeSet<String>) -> BTreeSet<String> {
 
 /// Looks up the owners of these names, several at a time, because each lookup waits for answers that may never come.
 async fn owners<'a>(cluster: &Cluster, names: &'a [String]) -> Vec<(&'a String, Option<String>)> {
-    let (executor, mut owners) = (smol::LocalExecutor::new(), Vec::new());
+    let mut owners = Vec::new();
     for chunk in names.chunks(LOOKUPS_MAX) {
-        let lookups: Vec<_> = chunk.iter().map(|name| (name, executor.spawn(owner(cluster, name)))).collect();
-        for (name, lookup) in lookups {
-            owners.push((name, executor.run(lookup).await));
-        }
+        owners.extend(chunk.iter().zip(join_all(chunk.iter().map(|name| owner(cluster, name))).await));
     }
     owners
 }

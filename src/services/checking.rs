@@ -7,14 +7,14 @@ use std::{
     time::Duration,
 };
 
-use async_io::{Async, Timer};
-use futures_lite::FutureExt as _;
+use async_io::Async;
 
 use super::settings::{Check, Service};
 use crate::{
     client::{Endpoint, Security, ask_status},
     dbus::{self, Body, Bus, Method},
     programs::Place,
+    signal::within,
     system::is_own_address,
     tls::Trust,
 };
@@ -48,7 +48,7 @@ pub(super) async fn check(
             page(endpoint, path, limit).await
         }
         Check::Unit(unit) => {
-            let state = unit_state(unit).or(late(limit)).await?;
+            let state = in_time(limit, unit_state(unit)).await?;
             match &*state {
                 "active" | "reloading" => Ok(()),
                 state => Err(format!("{unit} is {state}: see `systemctl status {unit}`")),
@@ -60,9 +60,9 @@ pub(super) async fn check(
     }
 }
 
-async fn late<T>(limit: Duration) -> Result<T, String> {
-    Timer::after(limit).await;
-    Err(format!("no answer in {limit:?}"))
+/// Runs `check`, and fails if it takes longer than `limit`.
+async fn in_time<T>(limit: Duration, check: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    within(limit, check).await.unwrap_or_else(|| Err(format!("no answer in {limit:?}")))
 }
 
 /// Connects to the first of these that answers.
@@ -77,7 +77,7 @@ pub(super) async fn connect(places: &[SocketAddr], limit: Duration) -> Result<()
         }
         Err(last)
     };
-    connected.or(late(limit)).await
+    in_time(limit, connected).await
 }
 
 /// As other machines would use it.

@@ -8,14 +8,12 @@ use std::{
     time::Duration,
 };
 
-use async_io::Timer;
-use futures_lite::future::or;
 use rustix::{
     fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create},
     process::{Pid, Signal, kill_process_group},
 };
 
-use crate::{cli::go, input::write_duration};
+use crate::{cli::go, input::write_duration, signal::within};
 
 /// The end of the output that becomes part of a message.
 const REASON_BYTES_MAX: u64 = 800;
@@ -37,12 +35,10 @@ async fn failure(line: &str, time_limit: Duration) -> io::Result<Option<String>>
     let mut child =
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?).spawn()?;
     let group = Pid::from_child(&child);
-    let late = async {
-        Timer::after(time_limit).await;
+    let status = within(time_limit, smol::unblock(move || child.wait())).await.transpose()?;
+    if status.is_none() {
         kill_process_group(group, Signal::KILL)?;
-        Ok(None)
-    };
-    let status = or(smol::unblock(move || child.wait().map(Some)), late).await?;
+    }
     // Such a daemon must not fill the memory.
     fcntl_add_seals(&output, SealFlags::GROW)?;
     let how = match status {
