@@ -55,9 +55,9 @@ pub struct SharedNames {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Wanted {
-    names: BTreeSet<String>,
-    networks: Vec<Network>,
+pub(crate) struct Wanted {
+    pub(crate) names: BTreeSet<String>,
+    pub(crate) networks: Vec<Network>,
 }
 
 impl SharedNames {
@@ -71,10 +71,18 @@ impl SharedNames {
         }
     }
 
+    pub(crate) fn wanted(&self) -> Wanted {
+        self.wanted.borrow().clone()
+    }
+
+    /// Waits until [SharedNames::set] changes the names or the networks.
+    pub(crate) async fn changed(&self) {
+        self.changed.raised().await;
+    }
+
     /// What is to be published; `None`: nothing.
     fn get(&self) -> Option<Wanted> {
-        let wanted = self.wanted.borrow();
-        (!wanted.names.is_empty() && !wanted.networks.is_empty()).then(|| wanted.clone())
+        Some(self.wanted()).filter(|wanted| !wanted.names.is_empty() && !wanted.networks.is_empty())
     }
 
     /// Logs each name once.

@@ -3,7 +3,6 @@
 //! Each board publishes its own addresses, so this works without a leader. A name that another machine uses already is left to it.
 
 use std::{
-    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
@@ -15,9 +14,9 @@ use super::{
     names::{SERVICES, label},
 };
 use crate::{
-    mdns::{self, Network, SharedNames},
+    mdns::{self, SharedNames},
     member::{Cluster, addresses_towards_neighbours},
-    signal::{Signal, join_all, moment},
+    signal::{join_all, moment},
     system::is_own_address,
     types::KeyRange,
 };
@@ -28,28 +27,8 @@ const AGAIN_AFTER: Duration = Duration::from_secs(20);
 /// Each lookup has its own sockets.
 const LOOKUPS_MAX: usize = 8;
 
-/// The names of this board's healthy services, and its networks.
-#[derive(Debug, Default)]
-pub struct OwnNames {
-    wanted: RefCell<Wanted>,
-    changed: Signal,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Wanted {
-    names: BTreeSet<String>,
-    networks: Vec<Network>,
-}
-
-impl OwnNames {
-    pub(super) fn set(&self, names: BTreeSet<String>, networks: Vec<Network>) {
-        let wanted = Wanted { names, networks };
-        if *self.wanted.borrow() != wanted {
-            self.wanted.replace(wanted);
-            self.changed.raise();
-        }
-    }
-}
+/// The names of this board's healthy services. [announce] publishes those that no other host has taken.
+pub type OwnNames = SharedNames;
 
 /// Publishes as long as it is polled.
 pub async fn announce(cluster: Cluster, own: &OwnNames) {
@@ -63,7 +42,7 @@ async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
     // With the address of the machine that has them.
     let mut taken: BTreeMap<String, String> = BTreeMap::new();
     loop {
-        let wanted = own.wanted.borrow().clone();
+        let wanted = own.wanted();
         free.retain(|name| wanted.names.contains(name));
         taken.retain(|name, _| wanted.names.contains(name));
         // What is known to be free goes out first: a service that has recovered is found at once.
@@ -93,7 +72,7 @@ async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
             }
         }
         published.set(names_of(&free), wanted.networks);
-        or(own.changed.raised(), moment(has_conflict.then(|| Instant::now() + AGAIN_AFTER))).await;
+        or(own.changed(), moment(has_conflict.then(|| Instant::now() + AGAIN_AFTER))).await;
     }
 }
 
