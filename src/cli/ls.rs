@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use super::{Failure, Format, Output, Session, bytes};
+use super::{Failure, Format, Output, Session, bytes, store};
 use crate::{
     rpc::RangeRequest,
     types::{Bytes, KeyRange},
@@ -34,17 +34,10 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     let mut range = KeyRange::prefix(&directory);
     let mut revision = 0;
     loop {
-        let request = RangeRequest {
-            key: range.key.clone(),
-            range_end: range.range_end.clone(),
-            limit: PAGE,
-            revision,
-            keys_only: true,
-            ..RangeRequest::default()
-        };
+        let request = RangeRequest { limit: PAGE, keys_only: true, ..store::at(range.clone(), revision) };
         let page = session.client.range(&request).await?;
         if revision == 0 {
-            revision = page.header.map_or(0, |header| header.revision);
+            revision = store::revision_of(&page.header);
         }
         let mut next: Option<Bytes> = None;
         for kv in &page.kvs {

@@ -13,10 +13,10 @@ use async_io::Timer;
 use clap::{Args, Subcommand};
 use futures_lite::future::or;
 
-use super::{Failure, Format, Output, Session, child, failure::is_unanswered, go, unit::server_down};
+use super::{Failure, Format, Output, Session, child, failure::is_unanswered, go, store, unit::server_down};
 use crate::{
     client::{ClientError, Endpoint, PlainRequest, ask_plain},
-    rpc::{EventType, RangeRequest, RangeResponse, WatchCreateRequest},
+    rpc::{EventType, RangeRequest, RangeResponse},
     services::{Instance, Listing, SERVICES, Service, of_key, plain_name},
     system::is_own_address,
     types::KeyRange,
@@ -345,13 +345,7 @@ async fn watch(service: Option<&str>, session: &Session) -> Result<(), Failure> 
         Output::new().single_line(format_args!("{service} at {board} {}", seen(&instance)));
     }
     let start_revision = answer.header.map_or(0, |header| header.revision + 1);
-    let request = WatchCreateRequest {
-        key: range.key,
-        range_end: range.range_end,
-        start_revision,
-        ..WatchCreateRequest::default()
-    };
-    let mut changes = session.client.watch(request);
+    let mut changes = session.client.watch(store::watch(range, start_revision));
     loop {
         let response = changes.next().await?;
         if response.canceled {

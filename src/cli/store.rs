@@ -24,6 +24,12 @@ pub(super) fn at(range: KeyRange, revision: i64) -> RangeRequest {
     RangeRequest { key: range.key, range_end: range.range_end, revision, ..RangeRequest::default() }
 }
 
+/// A request to watch `range`. If `start_revision` is 0, the watch starts with the next change.
+pub(super) fn watch(range: KeyRange, start_revision: i64) -> WatchCreateRequest {
+    let KeyRange { key, range_end } = range;
+    WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() }
+}
+
 pub(super) fn revision_of(header: &Option<ResponseHeader>) -> i64 {
     header.as_ref().map_or(0, |header| header.revision)
 }
@@ -131,21 +137,13 @@ impl Changes {
         revision: i64,
     ) -> Result<Changes, ClientError> {
         let mut body = Vec::new();
-        for KeyRange { key, range_end } in ranges.iter().cloned() {
-            let start_revision = revision.saturating_add(1);
-            let request = WatchCreateRequest {
-                key,
-                range_end,
-                start_revision,
-                fragment: true,
-                ..WatchCreateRequest::default()
-            };
+        for range in ranges {
+            let request =
+                WatchCreateRequest { fragment: true, ..watch(range.clone(), revision.saturating_add(1)) };
             rpc::encode_into(&WatchRequest::Create(request), &mut body);
         }
-        client
-            .led_stream(WatchRequest::TARGET.path, &body)
-            .await
-            .map(|stream| Changes { stream, is_in_fragments: false })
+        let stream = client.led_stream(WatchRequest::TARGET.path, &body).await?;
+        Ok(Changes { stream, is_in_fragments: false })
     }
 
     /// The next message with events, or an empty one that ends a fragmented revision. `None`: the history that is needed was compacted. Cancel-safe.

@@ -111,10 +111,8 @@ impl Queue<'_> {
     /// The job that this lease has, or else the oldest that is free. Waits until there is one.
     pub(super) async fn next(&self, lease: i64) -> Done<(Job, bool)> {
         loop {
-            let taken = self
-                .client
-                .range(&RangeRequest { keys_only: true, ..store::at(self.all("taken"), 0) })
-                .await?;
+            let request = RangeRequest { keys_only: true, ..store::at(self.all("taken"), 0) };
+            let taken = self.client.range(&request).await?;
             let revision = store::revision_of(&taken.header);
             if let Some(own) = taken.kvs.iter().find(|kv| kv.lease == lease)
                 && let Some(job) = self.job(self.id("taken", &own.key), revision).await?

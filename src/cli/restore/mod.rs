@@ -25,6 +25,7 @@ use self::accesses::Choice;
 use super::{
     Failure, Output,
     snapshot::ca_copy,
+    store,
     unit::{
         Unit,
         aside::{self, Aside},
@@ -35,7 +36,6 @@ use crate::{
     client::{Client, ClientError},
     config::Settings,
     member::{self, CaCopy, Inherited, Predecessor, Restoring},
-    rpc::RangeRequest,
     run::member_options,
     services::{KEPT_FILE, SERVICES},
     snapshot::{self, Looked},
@@ -178,8 +178,7 @@ impl Restore<'_> {
 
 /// True: it waits for others that are to be restored as well.
 async fn serves(client: &Client, is_alone: bool) -> Result<Answer<bool>, ClientError> {
-    let KeyRange { key, range_end } = KeyRange::single(b"solder");
-    match client.range(&RangeRequest { key, range_end, ..RangeRequest::default() }).await {
+    match client.range(&store::at(KeyRange::single(b"solder"), 0)).await {
         Ok(_) => Ok(Answer::Done(false)),
         Err(ClientError::Refused { message, .. })
             if message.starts_with(&AuthError::UserNameEmpty.to_string()) =>

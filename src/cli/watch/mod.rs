@@ -10,7 +10,7 @@ use clap::Args;
 use futures_lite::FutureExt as _;
 
 use self::hook::{Hook, OnFailure};
-use super::{Answer, Failure, Output, Session, Status, bytes, go, values};
+use super::{Answer, Failure, Output, Session, Status, bytes, go, store, values};
 use crate::{
     client::{ClientError, Watch},
     rpc::{WatchCreateRequest, WatchResponse},
@@ -161,14 +161,8 @@ impl Basic {
             None if self.prefix => KeyRange::prefix(&bytes(key)),
             None => KeyRange::single(bytes(key)),
         };
-        Ok(WatchCreateRequest {
-            key: range.key,
-            range_end: range.range_end,
-            start_revision: self.rev,
-            progress_notify: self.progress_notify,
-            prev_kv: self.prev_kv,
-            ..WatchCreateRequest::default()
-        })
+        let Basic { progress_notify, prev_kv, rev, .. } = *self;
+        Ok(WatchCreateRequest { progress_notify, prev_kv, ..store::watch(range, rev) })
     }
 }
 
@@ -216,8 +210,7 @@ fn print(response: &WatchResponse, session: &Session) -> Result<(), Failure> {
     } else if response.created {
         return Ok(());
     } else if response.events.is_empty() {
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        Output::new().line(format_args!("progress notify: {revision}"));
+        Output::new().line(format_args!("progress notify: {}", store::revision_of(&response.header)));
     }
     session.print(&Answer::Watch(response))
 }

@@ -82,12 +82,8 @@ async fn tell_present(
     follower: &mut Follower<'_>,
     session: &Session,
 ) -> Result<(i64, Seen), Failure> {
-    let all = RangeRequest {
-        key: request.key.clone(),
-        range_end: request.range_end.clone(),
-        limit: PAGE,
-        ..RangeRequest::default()
-    };
+    let keys = KeyRange::new(request.key.clone(), request.range_end.clone());
+    let all = RangeRequest { limit: PAGE, ..store::at(keys, 0) };
     // Keys that still exist move from `known` to `present`, page by page.
     let (mut range, mut first, mut present) = (all.clone(), None, Known::new());
     let (mut backoff, mut seen) = (None, Seen::default());
