@@ -5,7 +5,7 @@ use std::{fmt, io, path::Path};
 use crate::{
     client::ClientError,
     logging::with_names,
-    types::{Error, explained, lacks_voters},
+    types::{AuthError, Error, explained, lacks_voters},
 };
 
 /// etcdctl's exit statuses.
@@ -110,6 +110,11 @@ impl Failure {
     pub(super) fn silent(status: Status) -> Failure {
         Failure { status, line: None, is_unanswered: false }
     }
+}
+
+/// Whether the server rejected a request because authentication is enabled and the client sent no credentials.
+pub(super) fn lacks_login(error: &ClientError) -> bool {
+    error.to_string().starts_with(&AuthError::UserNameEmpty.to_string())
 }
 
 /// Can another question to the cluster explain this error?

@@ -179,8 +179,7 @@ fn forget_boards(globals: &Globals) -> Result<(), Failure> {
         Login::find()?.ok_or_else(|| Failure::error("this machine has no access: run `solder login`"))?;
     let login = Login { keys: Vec::new(), ..login };
     let url = login.url()?;
-    let options = globals.options(endpoints(&url)?);
-    let (list, ca) = async_io::block_on(ask(&Client::new(options), &url))?;
+    let (list, ca) = async_io::block_on(ask(&url, globals))?;
     let login = login.learn(&list);
     login.write(&ca)?;
     Output::new().line(format_args!("the boards are known anew: {}", login.boards.join(", ")));
@@ -191,16 +190,10 @@ pub(super) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure
     if arguments.forget_boards {
         return forget_boards(globals);
     }
-    let given = match arguments.url.filter(|url| url != "-") {
-        Some(url) => url,
-        None => pasted::read_url("URL that `solder access new` has printed on a board", |text| {
-            AccessUrl::parse(text).is_ok()
-        })?,
-    };
-    let given = input::plain_url(&given);
+    let prompt = "URL that `solder access new` has printed on a board";
+    let given = pasted::url(arguments.url, prompt, |text| AccessUrl::parse(text).is_ok())?;
     let url = AccessUrl::parse(&given)?;
-    let options = globals.options(endpoints(&url)?);
-    let (list, ca) = async_io::block_on(ask(&Client::new(options), &url))?;
+    let (list, ca) = async_io::block_on(ask(&url, globals))?;
     let login = Login::of(&url, &given).learn(&list);
     let ca_path = login.write(&ca)?;
     let (board, credential) = (&login.boards[0], &url.credential);
@@ -221,7 +214,8 @@ pub(super) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure
 }
 
 /// The members of the cluster, and its CA certificate.
-async fn ask(client: &Client, url: &AccessUrl) -> Result<(KnownMembersResponse, Vec<u8>), Failure> {
+async fn ask(url: &AccessUrl, globals: &Globals) -> Result<(KnownMembersResponse, Vec<u8>), Failure> {
+    let client = Client::new(globals.options(endpoints(url)?));
     let shown = client.certificates().await?;
     let ca = shown.into_iter().find(|der| sha256(der) == url.pin).ok_or_else(|| {
         Failure::error("the board does not show the certificate whose fingerprint is in the URL")

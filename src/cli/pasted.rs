@@ -10,6 +10,7 @@ use std::{
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::Failure;
+use crate::input;
 
 /// More than any URL with its line breaks.
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
@@ -17,8 +18,18 @@ const INPUT_BYTES_MAX: u64 = 64 * 1024;
 /// The next line of a pasted text is there at once; that of a person is not.
 const PASTE_PAUSE: Duration = Duration::from_millis(200);
 
+/// Returns the URL given as an argument. If it is missing or `-`, reads the URL from standard input.
+pub(super) fn url(
+    given: Option<String>,
+    prompt: &str,
+    is_whole: fn(&str) -> bool,
+) -> Result<String, Failure> {
+    let url = given.filter(|url| url != "-").map_or_else(|| read_url(prompt, is_whole), Ok)?;
+    Ok(input::plain_url(&url))
+}
+
 /// `is_whole` tells whether the text has everything already.
-pub(super) fn read_url(prompt: &str, is_whole: impl Fn(&str) -> bool) -> Result<String, Failure> {
+fn read_url(prompt: &str, is_whole: impl Fn(&str) -> bool) -> Result<String, Failure> {
     let stdin = io::stdin();
     let failed = |error: io::Error| Failure::error(format_args!("cannot read the URL: {error}"));
     let mut text = String::new();

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use clap::{Args, Subcommand};
 
-use super::{Answer, Failure, Output, Session, Status, secret, unit};
+use super::{Answer, Failure, Output, Session, Status, failure::lacks_login, secret, unit};
 use crate::{
     client::{Client, ClientError, Options},
     member::{CONSOLE, prove_console, withdraw_console},
@@ -194,10 +194,6 @@ pub(super) async fn auth(command: Auth, session: &Session) -> Result<(), Failure
         Auth::Status => return session.print(&Answer::AuthStatus(&client.auth_status().await?)),
     }
     Ok(())
-}
-
-fn lacks_login(error: &ClientError) -> bool {
-    error.to_string().starts_with(&AuthError::UserNameEmpty.to_string())
 }
 
 /// As root on a board, no login is needed: `member::console`. `None`: this user may not write the data of the board's server.

@@ -54,13 +54,8 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
         return Err(how_to_join(given.as_deref(), replaces.as_deref()));
     };
     let file = SettingsFile::open(&unit)?;
-    let url = match given.filter(|url| url != "-") {
-        Some(url) => url,
-        None => pasted::read_url("URL that `solder invite` has printed on a member", |text| {
-            JoinUrl::parse(text).is_ok()
-        })?,
-    };
-    let url = input::plain_url(&url);
+    let prompt = "URL that `solder invite` has printed on a member";
+    let url = pasted::url(given, prompt, |text| JoinUrl::parse(text).is_ok())?;
     let parsed = JoinUrl::parse(&url)?;
     if parsed.way == Way::Here {
         return Err(Failure::error(

@@ -1,12 +1,14 @@
 //! What the restarted server says of its membership.
 
 use crate::{
-    cli::unit::{Restart, Unit, waiting},
+    cli::{
+        failure::lacks_login,
+        unit::{Restart, Unit, waiting},
+    },
     client::{Client, ClientError},
     config::Settings,
     join::Way,
     rpc::{Condition, MemberListResponse, conditions},
-    types::AuthError,
 };
 
 use waiting::Answer;
@@ -61,9 +63,7 @@ impl From<String> for Refused {
 async fn ask(client: &Client, settings: &Settings, had_data: bool) -> Result<Answer<Joined>, ClientError> {
     let status = match client.status().await {
         // Only the cluster's data can say that clients need a user.
-        Err(ClientError::Refused { message, .. })
-            if message.starts_with(&AuthError::UserNameEmpty.to_string()) =>
-        {
+        Err(error) if lacks_login(&error) => {
             let said =
                 "This board is a member of the cluster. `solder --user NAME member list` shows all of them";
             return Ok(Answer::Done(Joined::plain(said.to_owned())));

@@ -24,6 +24,7 @@ use rustix::fs::{Access, access};
 use self::accesses::Choice;
 use super::{
     Failure, Output,
+    failure::lacks_login,
     snapshot::ca_copy,
     store,
     unit::{
@@ -39,7 +40,7 @@ use crate::{
     run::member_options,
     services::{KEPT_FILE, SERVICES},
     snapshot::{self, Looked},
-    types::{AuthError, KeyRange, is_private},
+    types::{KeyRange, is_private},
 };
 
 #[derive(Args)]
@@ -180,11 +181,7 @@ impl Restore<'_> {
 async fn serves(client: &Client, is_alone: bool) -> Result<Answer<bool>, ClientError> {
     match client.range(&store::at(KeyRange::single(b"solder"), 0)).await {
         Ok(_) => Ok(Answer::Done(false)),
-        Err(ClientError::Refused { message, .. })
-            if message.starts_with(&AuthError::UserNameEmpty.to_string()) =>
-        {
-            Ok(Answer::Done(false))
-        }
+        Err(error) if lacks_login(&error) => Ok(Answer::Done(false)),
         Err(ClientError::Refused { .. } | ClientError::DeadlineExceeded) if !is_alone => {
             Ok(Answer::Done(true))
         }
