@@ -302,7 +302,12 @@ impl Engine {
 
     /// Is there a connection, even one that was made just now?
     pub(in crate::member) fn is_reached(&self, id: NodeId) -> bool {
-        self.peer_figures().iter().any(|peer| peer.id == id && peer.is_active)
+        self.reached().contains(&id)
+    }
+
+    /// The members that have an active connection with this member.
+    pub(in crate::member) fn reached(&self) -> Vec<NodeId> {
+        self.peer_figures().iter().filter(|peer| peer.is_active).map(|peer| peer.id).collect()
     }
 
     pub(in crate::member) fn peer_figures(&self) -> Vec<PeerFigures> {
@@ -421,9 +426,7 @@ impl Engine {
             core.round_trips(figures.iter().filter_map(|peer| Some((peer.id, peer.round_trip?))));
         }
         if ticked && core.wants_links() {
-            let connected: Vec<_> =
-                self.peer_figures().iter().filter(|peer| peer.is_active).map(|peer| peer.id).collect();
-            core.note_links(&connected);
+            core.note_links(&self.reached());
         }
         if ticked && core.wants_reach() {
             core.tell_reach(&self.peer_reach());

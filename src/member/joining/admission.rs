@@ -19,7 +19,7 @@ use futures_lite::FutureExt as _;
 use crate::{
     peer::{BoardTls, JoinAnswer, JoinRequest, Known, LocalBoxFuture, MemberList, PeerUrl, Reception},
     tls::sha256,
-    types::{Bytes, Error, MemberRow, Membership, MembershipChange, NodeId, hex},
+    types::{Bytes, Error, MemberRow, MembershipChange, NodeId, hex},
 };
 
 use crate::member::engine::{event_loop::Engine, handle::Member};
@@ -183,16 +183,15 @@ impl Member {
 
     fn known_by_key(&self, key: &Bytes) -> Option<(NodeId, MemberRow)> {
         self.engine.look(|core| {
-            let members: Vec<NodeId> = core.membership().members().collect();
-            let row = |id: &NodeId| core.member_table.newest(*id).filter(|row| row.key == *key).cloned();
-            members.iter().find_map(|id| Some((*id, row(id)?)))
+            let mut rows =
+                core.membership().members().filter_map(|id| Some((id, core.member_table.newest(id)?)));
+            rows.find(|(_, row)| row.key == *key).map(|(id, row)| (id, row.clone()))
         })
     }
 
     /// A name is not taken by the member that the same board was before it lost its data.
     fn is_taken(&self, name: &str, request: &JoinRequest) -> bool {
-        let reached: Vec<NodeId> =
-            self.peer_figures().iter().filter(|peer| peer.is_active).map(|peer| peer.id).collect();
+        let reached = self.engine.reached();
         let me = self.id();
         self.engine.look(|core| {
             core.membership().members().any(|id| {
@@ -223,15 +222,8 @@ impl Member {
         });
         match made.await {
             Ok((ca, certificate)) => {
-                let cluster = self.engine.identity.cluster;
-                JoinAnswer::Welcome {
-                    cluster,
-                    member,
-                    name,
-                    ca,
-                    certificate,
-                    member_list: self.member_list(),
-                }
+                let (cluster, member_list) = (self.engine.identity.cluster, self.member_list());
+                JoinAnswer::Welcome { cluster, member, name, ca, certificate, member_list }
             }
             Err(No::Refused(why)) => JoinAnswer::Refused { why },
             Err(No::Later(why)) => JoinAnswer::Later { why },
@@ -240,14 +232,11 @@ impl Member {
 
     fn member_list(&self) -> MemberList {
         let identity = &self.engine.identity;
-        self.engine.look(|core| {
-            let membership: &Membership = core.membership();
-            MemberList {
-                cluster: identity.cluster,
-                member: identity.member,
-                members: core.member_table.entries(membership),
-                removed: membership.removed.clone(),
-            }
+        self.engine.look(|core| MemberList {
+            cluster: identity.cluster,
+            member: identity.member,
+            members: core.member_table.entries(core.membership()),
+            removed: core.membership().removed.clone(),
         })
     }
 }

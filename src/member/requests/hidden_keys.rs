@@ -33,8 +33,10 @@ const TRIES: usize = 20;
 type Empty = BTreeMap<KeyRange, bool>;
 
 impl Member {
-    /// Proposes a client's command without the hidden keys. Errors: `PrivateKeys`; `LeaseNotFound` for leases of such keys.
-    pub(super) async fn propose_seen(&self, command: Command) -> Result<Applied, Error> {
+    /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never `Refused`: that is the error.
+    /// `Error::Timeout`: it is unknown whether the command takes effect. `Error::Founding`: the cluster is not founded yet.
+    /// `Error::PrivateKeys`: the command concerns keys that are hidden from clients. `Error::LeaseNotFound`: it uses a lease of such keys.
+    pub async fn propose(&self, command: Command) -> Result<Applied, Error> {
         for lease in leases_of(&command) {
             self.check_lease(lease).await?;
         }
@@ -141,15 +143,13 @@ fn leases_of(command: &Command) -> Vec<LeaseId> {
             }
         }
     }
+    let mut found = Vec::new();
     match command {
-        Command::Put(put) if !put.lease.is_none() => vec![put.lease],
-        Command::Txn(txn) => {
-            let mut found = Vec::new();
-            of_txn(txn, &mut found);
-            found
-        }
-        _ => Vec::new(),
+        Command::Put(put) if !put.lease.is_none() => found.push(put.lease),
+        Command::Txn(txn) => of_txn(txn, &mut found),
+        _ => {}
     }
+    found
 }
 
 /// The parts of compared ranges for which it matters whether they have keys. If a comparison does not hold for a missing key, a

@@ -210,13 +210,6 @@ impl Member {
         [self.name(), told.name].into_iter().chain(told.client_urls).chain(settings).collect()
     }
 
-    /// Proposes a command, and returns once it is durable and applied. `outcome` is never `Refused`: that is the error.
-    /// `Error::Timeout`: it is unknown whether the command takes effect. `Error::Founding`: the cluster is not founded yet.
-    /// `Error::PrivateKeys`: the command concerns keys that are hidden from clients.
-    pub async fn propose(&self, command: Command) -> Result<Applied, Error> {
-        self.propose_seen(command).await
-    }
-
     /// Waits until everything that was acknowledged before this call can be read here.
     pub async fn read_barrier(&self) -> Result<(), Error> {
         self.engine.request(Ask::Barrier).await

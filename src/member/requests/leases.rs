@@ -128,13 +128,11 @@ impl Member {
             Question::Roles => {
                 Ok(self.engine.look(|core| core.whys()).map_or(Reply::NotLeading, Reply::Roles))
             }
-            Question::Positions => Ok(self.engine.look(|core| {
-                if core.is_leader() {
-                    Reply::Positions(core.replica.node().positions())
-                } else {
-                    Reply::NotLeading
-                }
-            })),
+            Question::Positions => {
+                let positions =
+                    self.engine.look(|core| core.is_leader().then(|| core.replica.node().positions()));
+                Ok(positions.map_or(Reply::NotLeading, Reply::Positions))
+            }
             // A learner without the key asks the leader for it by itself.
             Question::CaKey => Ok(Reply::CaKey(self.engine.has_ca_key())),
             Question::Conditions { of_all } => Ok(self.reply_with_conditions(of_all).await),

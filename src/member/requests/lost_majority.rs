@@ -168,10 +168,9 @@ impl Core {
 
     /// The address at which a peer is tried, why it is not reached, and for how long.
     pub(in crate::member) fn how_unreached(&self, reach: &PeerReach) -> String {
-        let urls = |id| self.member_table.newest(id).map_or(&[][..], |row| &row.peer_urls);
-        let mine = urls(self.me());
+        let mine = self.member_table.peer_urls(self.me());
         // A board does not connect to itself.
-        match urls(reach.id).iter().find(|url| mine.contains(url)) {
+        match self.member_table.peer_urls(reach.id).iter().find(|url| mine.contains(url)) {
             Some(url) if reach.attempts.is_empty() => {
                 format!("its peer URL {url} is that of {}, too", self.name_of(self.me()))
             }

@@ -211,9 +211,8 @@ impl Member {
         let change =
             if is_learner { MembershipChange::AddLearner(id) } else { MembershipChange::AddVoter(id) };
         self.add(id, change, row.encode()).await?;
-        let members = self.members_here();
         let added = MemberInfo { id, peer_urls: row.peer_urls, is_learner, ..MemberInfo::default() };
-        Ok((added, members))
+        Ok((added, self.members_here()))
     }
 
     /// The cluster's setting, or this member's own if there is none.

@@ -43,7 +43,9 @@ impl WatchStream {
         request.range.seen()?;
         let has_timer = request.progress_notify.is_some();
         self.engine.look(|core| core.watches.hub.create(self.stream, id, request));
-        self.nudge_if(has_timer);
+        if has_timer {
+            self.engine.nudge();
+        }
         Ok(())
     }
 
@@ -171,14 +173,10 @@ impl WatchStream {
     fn act<T>(&self, act: impl FnOnce(&mut Watches) -> T) -> T {
         let (result, has_scan) =
             self.engine.look(|core| (act(&mut core.watches), core.watches.hub.has_scan()));
-        self.nudge_if(has_scan);
-        result
-    }
-
-    fn nudge_if(&self, has_work: bool) {
-        if has_work {
+        if has_scan {
             self.engine.nudge();
         }
+        result
     }
 }
 
