@@ -5,7 +5,6 @@ use std::{
     collections::{HashMap, VecDeque},
     mem,
     rc::Rc,
-    task::Waker,
     time::Duration,
 };
 
@@ -14,7 +13,7 @@ use futures_lite::future::or;
 use crate::{
     peer::PeerEvent,
     replica::{PeerMessage, Question, Reply, UNASKED},
-    signal::within,
+    signal::{Signal, within},
     types::NodeId,
 };
 
@@ -34,7 +33,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(1000);
 pub(in crate::member) struct Questions {
     pub(in crate::member) coming: VecDeque<(NodeId, u64, Question)>,
     pub(in crate::member) at_work: usize,
-    pub(in crate::member) waker: Option<Waker>,
+    pub(in crate::member) arrived: Rc<Signal>,
     asked: HashMap<u64, Rc<Slot<Reply>>>,
     next: Option<u64>,
 }
@@ -57,7 +56,7 @@ impl Questions {
     fn question(&mut self, from: NodeId, number: u64, question: Question) {
         if self.coming.len() + self.at_work < QUESTIONS_MAX {
             self.coming.push_back((from, number, question));
-            self.waker.take().into_iter().for_each(Waker::wake);
+            self.arrived.raise();
         }
     }
 

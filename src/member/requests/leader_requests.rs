@@ -10,11 +10,7 @@
 //!
 //! Not here: changes that go through the log. Raft accepts those from any member.
 
-use std::{
-    future::poll_fn,
-    task::Poll,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use smol::LocalExecutor;
@@ -25,10 +21,7 @@ use crate::{
     types::{Error, NodeId},
 };
 
-use crate::member::engine::{
-    event_loop::{Ask, Engine},
-    handle::Member,
-};
+use crate::member::engine::{event_loop::Ask, handle::Member};
 
 /// The time before the next attempt if the asked member did not lead.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -68,28 +61,19 @@ fn is_worth_another(reply: &Result<Reply, Error>) -> bool {
 /// Answers the questions of other members, as long as the member runs.
 pub(in crate::member) async fn answer_questions<T>(member: Member) -> T {
     let executor = LocalExecutor::new();
+    let arrived = member.engine.questions.borrow().arrived.clone();
     let taking = async {
         loop {
-            let (from, number, question) = next(&member.engine).await;
+            let next = member.engine.questions.borrow_mut().coming.pop_front();
+            let Some((from, number, question)) = next else {
+                arrived.raised().await;
+                continue;
+            };
             member.engine.questions.borrow_mut().at_work += 1;
             executor.spawn(answer(member.clone(), from, number, question)).detach();
         }
     };
     executor.run(taking).await
-}
-
-async fn next(engine: &Engine) -> (NodeId, u64, Question) {
-    poll_fn(|context| {
-        let mut questions = engine.questions.borrow_mut();
-        match questions.coming.pop_front() {
-            Some(question) => Poll::Ready(question),
-            None => {
-                questions.waker = Some(context.waker().clone());
-                Poll::Pending
-            }
-        }
-    })
-    .await
 }
 
 async fn answer(member: Member, to: NodeId, number: u64, question: Question) {
