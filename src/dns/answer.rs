@@ -1,6 +1,6 @@
 //! Builds the answer to a query (RFC 1035, 2308, 2782, 6891). Not here: sockets, where the records are from.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use domain::{
     base::{
@@ -15,7 +15,10 @@ use domain::{
 };
 
 use super::question::{Wanted, ZONE, name_of, wanted};
-use crate::services::{Found, label};
+use crate::{
+    member::distinct,
+    services::{Found, label},
+};
 
 /// How long others may keep an answer. A service that fails is named for that long at most.
 const TTL: Ttl = Ttl::from_secs(5);
@@ -216,23 +219,13 @@ impl Query<'_> {
 
 /// The addresses of one family, each once.
 fn addresses(records: &Records, is_v4: bool) -> Vec<IpAddr> {
-    let own = records.instances.iter().filter_map(place).map(|place| place.ip());
-    let mut addresses: Vec<IpAddr> = Vec::new();
-    for address in own.chain(records.addresses.iter().copied()) {
-        if address.is_ipv4() == is_v4 && !addresses.contains(&address) {
-            addresses.push(address);
-        }
-    }
-    addresses
-}
-
-fn place(found: &Found) -> Option<SocketAddr> {
-    found.instance.place()
+    let own = records.instances.iter().filter_map(|found| found.instance.place()).map(|place| place.ip());
+    distinct(own.chain(records.addresses.iter().copied()).filter(|address| address.is_ipv4() == is_v4))
 }
 
 /// The address of the name in an SRV record.
 fn add_target(additional: &mut AdditionalBuilder<Target>, found: &Found) -> Result<(), PushError> {
-    match place(found).map(|place| place.ip()) {
+    match found.instance.place().map(|place| place.ip()) {
         Some(IpAddr::V4(address)) => additional.push((target(found), TTL, A::new(address))),
         Some(IpAddr::V6(address)) => additional.push((target(found), TTL, Aaaa::new(address))),
         None => Ok(()),
@@ -254,15 +247,14 @@ fn start_of_authority() -> Soa<Name<Vec<u8>>> {
 }
 
 fn target(found: &Found) -> Name<Vec<u8>> {
-    match place(found) {
+    match found.instance.place() {
         Some(place) => named(&name_of(place.ip())),
         None => zone(&format!("{}.board", label(&found.board))),
     }
 }
 
 fn service_data(found: &Found) -> Srv<Name<Vec<u8>>> {
-    let Found { instance, .. } = found;
-    Srv::new(1, instance.weight, instance.port, target(found))
+    Srv::new(1, found.instance.weight, found.instance.port, target(found))
 }
 
 /// `None`: it has nothing to tell.

@@ -88,7 +88,7 @@ pub(super) struct Asked {
 /// Those of `own` for which a query wants an address of this family. `None`: it is no query, or asks for none of them.
 pub(super) fn asked(packet: &[u8], own: &BTreeSet<String>, address: IpAddr) -> Option<Asked> {
     let query = Message::from_slice(packet).ok().filter(|message| !message.header().qr())?;
-    let kind = kind_of(address);
+    let kind = if address.is_ipv4() { Rtype::A } else { Rtype::AAAA };
     let (mut names, mut is_unicast) = (BTreeSet::new(), true);
     for question in query.question() {
         let question: Question<_> = question.ok()?;
@@ -99,10 +99,6 @@ pub(super) fn asked(packet: &[u8], own: &BTreeSet<String>, address: IpAddr) -> O
         }
     }
     (!names.is_empty()).then_some(Asked { names, is_unicast })
-}
-
-fn kind_of(address: IpAddr) -> Rtype {
-    if address.is_ipv4() { Rtype::A } else { Rtype::AAAA }
 }
 
 /// An answer that adds an address to these names. Other boards may have the same names, so nothing is flushed from caches.
