@@ -3,26 +3,22 @@
 use std::io::{self, Write as _};
 
 use super::unit;
-use crate::config::{self, Flags, Surroundings};
+use crate::config::{self, Flags};
 
 pub(super) fn run(flags: &Flags) -> Result<(), String> {
     let surroundings = unit::settings::surroundings(flags)?;
-    let mut text = config::check(flags, &surroundings)?;
-    text += &hardware(flags, &surroundings)?;
+    let text = config::check(flags, &surroundings)?;
+    #[cfg(feature = "gpio")]
+    let text = text + &hardware(flags, &surroundings)?;
     io::stdout().write_all(text.as_bytes()).map_err(|error| format!("cannot write the result: {error}"))
 }
 
 /// What the devices of the settings need and this machine does not have, as comments behind the settings. It is no error: the server
 /// starts as well, and the settings may be for another machine.
 #[cfg(feature = "gpio")]
-fn hardware(flags: &Flags, surroundings: &Surroundings) -> Result<String, String> {
+fn hardware(flags: &Flags, surroundings: &config::Surroundings) -> Result<String, String> {
     let settings = config::resolve(flags, surroundings)?;
     let faults = settings.devices.iter().flat_map(crate::devices::check_hardware);
     let faults: String = faults.map(|fault| format!("# warning: {}\n", fault.replace('\n', " "))).collect();
     Ok(if faults.is_empty() { faults } else { format!("\n# This machine\n{faults}") })
-}
-
-#[cfg(not(feature = "gpio"))]
-fn hardware(_: &Flags, _: &Surroundings) -> Result<String, String> {
-    Ok(String::new())
 }

@@ -78,16 +78,14 @@ pub(super) async fn defrag(arguments: Defrag, session: &Session) -> Result<(), F
     let mut failed = false;
     for target in targets::find(arguments.cluster, session).await? {
         let (client, endpoint) = (session.client.of(&target.endpoint), &target.endpoint);
-        // A response to `defrag` does not contain the member's id.
-        let asked = if arguments.cluster {
-            target.answer(&client, client.status().await, |status| &status.header).await.map(drop)
-        } else {
-            Ok(())
+        let defragment = async {
+            // A response to `defrag` does not contain the member's id.
+            if arguments.cluster {
+                target.answer(&client, client.status().await, |status| &status.header).await?;
+            }
+            client.defragment().await.map_err(NoAnswer::Failed)
         };
-        let done = match asked {
-            Ok(()) => client.defragment().await.map_err(NoAnswer::Failed),
-            Err(why) => Err(why),
-        };
+        let done = defragment.await;
         failed |= done.is_err();
         match done {
             Ok(_) => Output::new().line(format_args!("Finished defragmenting etcd member[{endpoint}]")),

@@ -1,6 +1,6 @@
 //! Output that is derived from the commands themselves: grouped help, completions, man pages.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Arg, Args, Command, ValueHint, builder::PossibleValuesParser};
 
@@ -101,9 +101,5 @@ fn offer(arg: Arg) -> Arg {
 pub(super) fn man(arguments: &Man, command: Command) -> Result<(), Failure> {
     let directory = &arguments.directory;
     let made = std::fs::create_dir_all(directory).and_then(|()| clap_mangen::generate_to(command, directory));
-    made.map_err(|error| failed(directory, &error))
-}
-
-fn failed(directory: &Path, error: &std::io::Error) -> Failure {
-    Failure::error(format_args!("cannot write the pages to {}: {error}", directory.display()))
+    made.map_err(|error| format!("cannot write the pages to {}: {error}", directory.display()).into())
 }

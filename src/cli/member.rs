@@ -103,7 +103,11 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
             session.print(&Answer::MemberChanged { id, done: "promoted in", added: None, header, members })
         }
         Command::RenewKey { member: None } => renew_key(session).await,
-        Command::RenewKey { member: Some(member) } => renew_key_of(&member, session).await,
+        Command::RenewKey { member: Some(member) } => {
+            // Any member can ask another member to renew its key.
+            let id = member_id::find(&member, session).await?;
+            session.print(&Answer::KeyRenewed(id, &session.client.member_renew_key_of(id).await?))
+        }
     }
 }
 
@@ -118,12 +122,6 @@ async fn renew_key(session: &Session) -> Result<(), Failure> {
     let response = session.client.member_renew_key().await?;
     let id = response.header.as_ref().map_or(0, |header| header.member_id);
     session.print(&Answer::KeyRenewed(id, &response))
-}
-
-/// Any member can have another one renew its key.
-async fn renew_key_of(name: &str, session: &Session) -> Result<(), Failure> {
-    let id = member_id::find(name, session).await?;
-    session.print(&Answer::KeyRenewed(id, &session.client.member_renew_key_of(id).await?))
 }
 
 /// A member that was removed before has no name any more.

@@ -385,7 +385,6 @@ async fn run_command(arguments: RunArguments, session: &Session) -> Result<(), F
     // A signal ends the command, and this process after it, so that the service is removed at once.
     let mut signals = child::stop_signals()?;
     let (_, ended) = child::start(Process::new(&command[0]).args(&command[1..]), &mut signals)?;
-    let ended = async { Some(ended.await) };
     let (mut is_added, mut told) = (false, None);
     let beating = async {
         loop {
@@ -410,12 +409,11 @@ async fn run_command(arguments: RunArguments, session: &Session) -> Result<(), F
     // If the board has gone meanwhile, so has the service.
     let _ = board.ask("DELETE", &description.service, "?temporary", "").await;
     match status {
-        Some(Ok(status)) if status.success() => Ok(()),
+        Ok(status) if status.success() => Ok(()),
         // As a shell does it.
-        Some(Ok(status)) => {
+        Ok(status) => {
             std::process::exit(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()))
         }
-        Some(Err(error)) => Err(Failure::error(go::reason(&error))),
-        None => Ok(()),
+        Err(error) => Err(Failure::error(go::reason(&error))),
     }
 }

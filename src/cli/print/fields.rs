@@ -45,16 +45,16 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
         }
         Answer::Grant(response) => {
             header(&response.header, out);
-            lease(response.id, response.ttl, out);
+            fields!(out, ID: response.id, TTL: response.ttl);
         }
         Answer::Revoke(_, response) => header(&response.header, out),
         Answer::KeepAlive(response) => {
             header(&response.header, out);
-            lease(response.id, response.ttl, out);
+            fields!(out, ID: response.id, TTL: response.ttl);
         }
         Answer::TimeToLive { response, .. } => {
             header(&response.header, out);
-            lease(response.id, response.ttl, out);
+            fields!(out, ID: response.id, TTL: response.ttl);
             fields!(out, GrantedTTL: response.granted_ttl);
             response.keys.iter().for_each(|key| line!(out, "\"Key\" : {}", quote(key)));
         }
@@ -189,8 +189,4 @@ fn key_value(prefix: &str, kv: &KeyValue, out: &mut Vec<u8>) {
     line!(out, "\"{prefix}Version\" : {}", kv.version);
     line!(out, "\"{prefix}Value\" : {}", quote(&kv.value));
     line!(out, "\"{prefix}Lease\" : {}", kv.lease);
-}
-
-fn lease(id: i64, ttl: i64, out: &mut Vec<u8>) {
-    fields!(out, ID: id, TTL: ttl);
 }

@@ -36,7 +36,7 @@ const LOCK_POLL: Duration = Duration::from_millis(50);
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) struct Target {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     commands: Commands,
     in_place: bool,
     next_reload_at: Cell<Instant>,
@@ -54,10 +54,6 @@ impl Target {
 
     pub(super) fn next_reload_at(&self) -> Instant {
         self.next_reload_at.get()
-    }
-
-    pub(super) fn path(&self) -> &Path {
-        &self.path
     }
 
     /// What to say after `install` has worked.

@@ -129,7 +129,7 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         // A program that starts while a bad file is being checked fails, and stays down. How the boot has gone does not matter.
         let _ = shell::run("systemctl is-system-running --wait", BOOT_WAIT_MAX).await;
     }
-    let trouble = Trouble::new(&format!("render {}", target.path().display()));
+    let trouble = Trouble::new(&format!("render {}", target.path.display()));
     let mut keeper = Keeper { target, trouble: &trouble, failed: None, is_first: true };
     or(keeper.run(&template, strict, splay, client), trouble.publish(client)).await
 }
@@ -199,7 +199,7 @@ impl Keeper<'_> {
     }
 
     async fn attempt(&mut self, text: Result<Vec<u8>, String>, revision: i64) {
-        let path = self.target.path().display();
+        let path = self.target.path.display();
         let text = text.map_err(|why| self.trouble.set(format!("{path} is not updated: {why}"))).ok();
         self.failed.take_if(|failed| failed.text != text);
         if self.failed.as_ref().is_some_and(|failed| Instant::now() < failed.retry_at) {

@@ -8,14 +8,10 @@ use crate::{
 
 pub(super) struct Choice {
     /// As it was typed. `None`: not yet.
-    given: Option<String>,
+    pub(super) given: Option<String>,
 }
 
 impl Choice {
-    pub(super) fn new(given: Option<&str>) -> Choice {
-        Choice { given: given.map(str::to_owned) }
-    }
-
     /// Asks while the service still runs, if that knows the accesses. Errors: as `of`.
     pub(super) fn ask_early(&mut self, client: &Client) -> Result<(), Failure> {
         let known = async_io::block_on(client.accesses()).map(|list| list.accesses).unwrap_or_default();
@@ -67,7 +63,9 @@ mod tests {
     #[test]
     fn names_as_typed() {
         let known = ["laptop", "phone"].map(str::to_owned);
-        let of = |given: &str| Choice::new(Some(given)).of(&known, false).map(|names| names.join(" ")).ok();
+        let of = |given: &str| {
+            Choice { given: Some(String::from(given)) }.of(&known, false).map(|names| names.join(" ")).ok()
+        };
         assert_eq!(of("all").as_deref(), Some("laptop phone"));
         assert_eq!(of("").as_deref(), Some("laptop phone"));
         assert_eq!(of("None").as_deref(), Some(""));

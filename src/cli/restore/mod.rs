@@ -67,7 +67,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         .map_err(Failure::error)?;
     let saved_ca = ca_copy::path(file).exists().then(|| ca_copy::beside(file)).transpose()?;
     let client = waiting::client(&settings)?;
-    let mut choice = Choice::new(arguments.accesses.as_deref());
+    let mut choice = Choice { given: arguments.accesses.clone() };
     if unit.is_running {
         choice.ask_early(&client)?;
     }

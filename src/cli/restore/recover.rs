@@ -81,13 +81,11 @@ pub(in crate::cli) fn run(arguments: &Arguments) -> Result<(), Failure> {
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
     let _signals = child::stop_signals();
     let mut backup = None;
-    let recovered =
-        convert(&unit, &settings, owner, &Choice::new(arguments.accesses.as_deref()), &mut backup).and_then(
-            |tokens| {
-                waiting::until(&unit, &unit.restart()?, async || serves(&client, true).await, |_| {})?;
-                Ok(tokens)
-            },
-        );
+    let choice = Choice { given: arguments.accesses.clone() };
+    let recovered = convert(&unit, &settings, owner, &choice, &mut backup).and_then(|tokens| {
+        waiting::until(&unit, &unit.restart()?, async || serves(&client, true).await, |_| {})?;
+        Ok(tokens)
+    });
     match recovered {
         Ok(tokens) => {
             Output::new().line("recovered: this board is now a cluster of its own, and accepts writes");
