@@ -109,11 +109,13 @@ impl Progress {
         }
     }
 
-    /// The peer has responded within this many ticks. It accepts entries, or will need them as soon as it is no longer spared.
+    /// The peer accepts entries and has responded within this many ticks, or it has a full disk and can still continue from the log.
+    /// Such a peer has no space for a copy of the store, so a reconnect or a short silence must not cost it the log.
     pub(super) fn needs_log(&self, log: &Log, ticks: u32) -> bool {
-        let can_continue =
-            if self.is_spared { self.matched >= log.before().index } else { self.stage == Stage::Replicate };
-        can_continue && self.silent_ticks.is_some_and(|silent| silent < ticks)
+        if self.is_full {
+            return self.stage != Stage::CatchUp && self.next > log.before().index;
+        }
+        self.stage == Stage::Replicate && self.silent_ticks.is_some_and(|silent| silent < ticks)
     }
 
     pub(super) fn is_too_old(&self, log: &Log) -> bool {
