@@ -147,7 +147,9 @@ impl Catalogue {
         let boards = self.cluster.named_members();
         let registered = rows.iter().filter_map(|row| {
             let (service, id) = str::from_utf8(&row.key).ok()?.strip_prefix(REGISTERED)?.split_once('/')?;
-            let board = boards.get(&NodeId(u64::from_str_radix(id, 16).ok()?))?;
+            // Just after its first start, a member may not have published its name yet.
+            let board =
+                boards.get(&NodeId(u64::from_str_radix(id, 16).ok()?)).filter(|name| !name.is_empty())?;
             let error = format!("down, because {board} is offline or has stopped publishing it");
             let instance =
                 Instance { healthy: false, error, ..Instance::parse(&row.value).unwrap_or_default() };
