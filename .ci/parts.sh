@@ -173,10 +173,10 @@ arm_test() (
 
 part_arm_build() { step arm_test --no-run --lib --test core --test simulation --test integration; }
 
-# The two WAL tests reopen a log once for each of its bytes. ordinary_worlds needs 1000 seeds.
+# The two WAL tests reopen a log once for each of its bytes. ordinary_worlds needs 1000 seeds, and an emulated year takes minutes.
 part_arm_core() {
     step arm_test --test core --test simulation -- \
-        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip ordinary_worlds
+        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip ordinary_worlds --skip devices::year
 }
 
 # These tests can use real timeouts, so they must not run at idle priority.

@@ -41,7 +41,7 @@ pub use self::{
     calls::{Declared, calls},
     discovery::Options as DiscoveryOptions,
     monitoring::{Count, Monitor, Waiting, WearOptions, watch_wear},
-    overview::summarize,
+    overview::{send_alerts, summarize},
     routes::paths,
 };
 
@@ -197,7 +197,7 @@ impl Api {
             Route::Browser(path) | Route::OpenPage(path) => {
                 Box::pin(page::handle(self, caller, &path, exchange)).await
             }
-            Route::Metrics => Box::pin(monitoring::metrics::handle(self, exchange)).await,
+            Route::Metrics => Box::pin(monitoring::metrics::handle(self, caller, exchange)).await,
             Route::Moved(to) => text::moved(exchange, to).await,
             Route::Nothing => text::not_found(exchange).await,
         }

@@ -13,16 +13,16 @@ use super::{Failure, Output};
 use crate::{
     config::{self, Flags, Settings, Surroundings},
     devices::{Kind, Source, level},
-    programs::{self, Program, write_answer},
+    programs::{self, Program, alert, write_answer},
     services::Check,
 };
 
-/// The longest request on standard input: a name and a level.
-const REQUEST_BYTES_MAX: u64 = 1024;
+/// The longest request on standard input: a name and a level, or an alert.
+const REQUEST_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(Args)]
 pub(super) struct Arguments {
-    /// The name in the board's settings, for example blinds, or service/web for the check of a service. '-': name and level are a line on standard input.
+    /// The name in the board's settings, for example blinds, service/web for the check of a service, or alert/send for a test alert. '-': name and level are a line on standard input.
     device: String,
     /// For an output: on, off, or a percentage.
     level: Option<String>,
@@ -79,6 +79,13 @@ fn exit_with_server() {
 const SERVICE: &str = "service/";
 
 fn answer(settings: &Settings, name: &str, given: Option<&str>) -> Result<String, String> {
+    if name == alert::NAME {
+        let program = settings.on_alert.as_ref().ok_or("the config of this board has no `on-alert`")?;
+        let test = serde_json::json!({
+            "code": "test", "severity": "info", "subject": settings.name, "board": settings.name, "details": "this is a test alert",
+        });
+        return smol::block_on(alert::run(program, given.unwrap_or(&test.to_string())));
+    }
     if let Some(name) = name.strip_prefix(SERVICE) {
         let service = settings.services.services.get(name);
         return match service.map(|service| &service.check) {

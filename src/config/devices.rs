@@ -20,29 +20,47 @@ use super::{
     services::{command_socket, place},
 };
 use crate::{
-    device::{Failsafe, Interlock, Level, Rules},
+    device::{Failsafe, Interlock, Level, Location, Rules, controller::CounterSpec},
     devices::{
         self, Bias, Chips, Device, Drive, Pwm, Sensor, Settings, Source, level, line_of_pin, plain_name,
+        unit_of_sensor,
     },
     input,
-    mqtt::{Broker, Tls},
+    mqtt::{Broker, Tls, classes, units_of},
     pigpio,
     programs::Program,
+    types::scaled,
 };
 
 /// What a device is: the first key that is there says it. Then the keys that it may have besides rules.
-const KINDS: [(&str, &[&str]); 6] = [
+const KINDS: [(&str, &[&str]); 7] = [
     ("led", &["led"]),
-    ("pwm", &["pwm", "line", "period", "shortest-pulse", "longest-pulse"]),
+    ("pwm", &["pwm", "line", "active-low", "period", "shortest-pulse", "longest-pulse"]),
     ("command", &["command", "time-limit", "run-at-startup"]),
-    ("sensor", &["sensor", "scale", "unit", "interval", "change"]),
-    ("sensor-command", &["sensor-command", "time-limit", "scale", "unit", "interval", "change"]),
+    ("sensor", &["sensor"]),
+    ("sensor-command", &["sensor-command", "time-limit"]),
+    (
+        "counter",
+        &[
+            "counter",
+            "line",
+            "direction",
+            "active-low",
+            "bias",
+            "debounce",
+            "scale",
+            "offset",
+            "unit",
+            "interval",
+        ],
+    ),
     ("line", &LINE),
 ];
 const LINE: [&str; 6] = ["line", "direction", "active-low", "bias", "debounce", "drive"];
 /// What says that a line is an input, or an output.
 const INPUT: [&str; 1] = ["debounce"];
 const OUTPUT: [&str; 1] = ["drive"];
+const SENSOR: [&str; 8] = ["scale", "offset", "unit", "interval", "change", "min", "max", "retries"];
 /// What all outputs have.
 const RULES: [&str; 9] = [
     "pulse",
@@ -61,6 +79,7 @@ const COMMAND_TIME: Duration = Duration::from_secs(10);
 const PIGPIO_PORT: u16 = 8888;
 const MQTT_PORT: u16 = 1883;
 const MQTTS_PORT: u16 = 8883;
+const RETRIES: u32 = 2;
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
 
 /// `None`: nothing asks for devices.
@@ -73,6 +92,12 @@ pub(super) fn settings(reading: &mut Reading<'_>) -> Result<Option<Settings>, St
     reading.warnings.extend(shared(&devices));
     reading.warnings.extend(join_interlocks(&mut devices));
     warn_without_unit(reading);
+    let location = Some(reading.text("location")).filter(|text| !text.is_empty());
+    let location = location
+        .map(|text| Location::parse(&text))
+        .transpose()
+        .map_err(|error| reading.error("location", error))?;
+    let trusts_clock = reading.switch("trust-clock")?;
     let has_clients = !reading.list("pigpio").is_empty();
     let chips = match text.to_ascii_lowercase().as_str() {
         "off" | "false" | "no" => return Ok(None),
@@ -83,7 +108,7 @@ pub(super) fn settings(reading: &mut Reading<'_>) -> Result<Option<Settings>, St
     };
     let is_all = is_all || chips != Chips::Kernel;
     let command_socket = command_socket(reading)?;
-    Ok(Some(Settings { chips, is_all, report_bytes_a_day, devices, command_socket }))
+    Ok(Some(Settings { chips, is_all, report_bytes_a_day, devices, command_socket, location, trusts_clock }))
 }
 
 /// Where pigpiod's protocol is served.
@@ -171,7 +196,17 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
 fn devices(reading: &Reading<'_>) -> Result<BTreeMap<String, Device>, String> {
     let device = |section: Section<'_>| {
         let name = plain_name(section.name).map_err(|error| section.wrong(error))?;
-        Ok((name, section.device()?))
+        let device = section.device()?;
+        let is_sensor = device.counter.is_some() || matches!(device.kind, devices::Kind::Sensor(_));
+        let classes = Vec::from_iter(classes(device.is_output(), is_sensor).map(|class| (class, class)));
+        let class = section.word("class", &classes)?.unwrap_or_default();
+        if is_sensor && !class.is_empty() && !units_of(class).contains(&device.unit()) {
+            return Err(section.wrong(format_args!(
+                "the class {class} needs one of these units: {}",
+                units_of(class).join(", ")
+            )));
+        }
+        Ok((name, Device { class: class.to_owned(), ..device }))
     };
     reading.written.sections(Kind::Device).into_iter().map(device).collect()
 }
@@ -256,7 +291,7 @@ impl Section<'_> {
     fn word<T: Copy>(&self, key: &str, words: &[(&str, T)]) -> Result<Option<T>, String> {
         self.get(key, |text| {
             let plain = input::bare(text).to_ascii_lowercase().replace(['_', ' '], "-");
-            let found = words.iter().find(|(word, _)| *word == plain);
+            let found = words.iter().find(|(word, _)| word.replace('_', "-") == plain);
             found.map(|(_, meaning)| *meaning).ok_or_else(|| none_of(text, words))
         })
     }
@@ -275,7 +310,11 @@ impl Section<'_> {
                 let pwm = self.pwm()?;
                 let channel = format!("{}:{}", pwm.chip, pwm.channel);
                 let line = self.get("line", line_of_pin)?;
-                self.output(&line.unwrap_or(channel), devices::Kind::Pwm(pwm))
+                let is_active_low = self.get("active-low", switch)?.unwrap_or_default();
+                Ok(Device {
+                    is_active_low,
+                    ..self.output(&line.unwrap_or(channel), devices::Kind::Pwm(pwm))?
+                })
             }
             "command" => {
                 let program = self.program("command")?;
@@ -290,6 +329,7 @@ impl Section<'_> {
                 let program = self.program("sensor-command")?;
                 self.sensor(&program.words[0], Source::Program(program.clone()))
             }
+            "counter" if self.get("counter", switch)? == Some(true) => self.counter(),
             _ => self.line(),
         }
     }
@@ -355,19 +395,53 @@ impl Section<'_> {
         Ok(program.unwrap_or(Program { words: Vec::new(), time_limit }))
     }
 
-    fn sensor(&self, line: &str, source: Source) -> Result<Device, String> {
-        let number = |text: &str| {
-            let number = input::bare(text).parse().ok().filter(|number: &f64| number.is_finite());
+    fn number(&self, key: &str) -> Result<Option<f64>, String> {
+        self.get(key, |text| {
+            let number =
+                input::bare(text).replace('−', "-").parse().ok().filter(|number: &f64| number.is_finite());
             number.ok_or_else(|| format!("{text:?} is not a number like 0.001"))
-        };
+        })
+    }
+
+    fn sensor(&self, line: &str, source: Source) -> Result<Device, String> {
+        let unit = self.get("unit", |text| Ok(text.to_owned()))?;
+        // Another scale means another unit.
+        let kernel_unit =
+            unit_of_sensor(line).filter(|_| self.entry("scale").is_none() && !line.starts_with('/'));
         let sensor = Sensor {
             source,
-            scale: self.get("scale", number)?.unwrap_or(1.0),
-            unit: self.get("unit", |text| Ok(text.to_owned()))?.unwrap_or_default(),
+            scale: self.number("scale")?.unwrap_or(1.0),
+            offset: self.number("offset")?.unwrap_or_default(),
+            plausible: self.number("min")?.unwrap_or(f64::NEG_INFINITY)
+                ..=self.number("max")?.unwrap_or(f64::INFINITY),
+            retries: self
+                .get("retries", |text| input::whole(text, 0..=100))?
+                .map_or(RETRIES, |count| count as u32),
+            unit: unit.or(kernel_unit.map(str::to_owned)).unwrap_or_default(),
             interval: self.time("interval")?.unwrap_or(MEASURE_EVERY).max(Duration::from_secs(1)),
-            change: self.get("change", number)?.unwrap_or_default(),
+            change: self.number("change")?.unwrap_or_default(),
         };
+        if sensor.plausible.is_empty() {
+            return Err(self.wrong("`min` is greater than `max`"));
+        }
         Ok(Device::plain(line, devices::Kind::Sensor(sensor)))
+    }
+
+    fn counter(&self) -> Result<Device, String> {
+        let (device, interval) = (self.line()?, self.time("interval")?.unwrap_or(MEASURE_EVERY));
+        if device.line.is_empty() || device.is_output() {
+            return Err(self.wrong("a counter needs an input line: write for example line = \"GPIO17\""));
+        }
+        if interval < MEASURE_EVERY {
+            return Err(self.wrong("a counter's `interval` is at least a minute, to protect the SD card"));
+        }
+        let counter = CounterSpec {
+            unit: self.get("unit", |text| Ok(text.to_owned()))?.unwrap_or_default(),
+            scale: self.number("scale")?.unwrap_or(1.0),
+            offset: self.number("offset")?.unwrap_or_default(),
+            interval: scaled(interval),
+        };
+        Ok(Device { counter: Some(counter), ..device })
     }
 
     /// What the device is, by the key that says so.
@@ -379,8 +453,12 @@ impl Section<'_> {
         if let Some((other, _)) = kinds.find(|(other, _)| !own.contains(other)) {
             return Err(self.wrong(format_args!("it has both a `{kind}` and a `{other}`")));
         }
-        let rules: &[&str] = if kind.starts_with("sensor") { &[] } else { &RULES };
-        let known = || own.iter().chain(rules).copied();
+        let shared: &[&str] = match *kind {
+            "sensor" | "sensor-command" => &SENSOR,
+            "counter" => &[],
+            _ => &RULES,
+        };
+        let known = || own.iter().chain(shared).copied().chain(["class"]);
         for entry in &self.entries {
             if !known().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
                 let hint = hint(&entry.key, known());

@@ -197,12 +197,18 @@ pub(super) const KEYS: &[Key] = table! {
             "Answer DNS for names like web.solder.internal at these addresses, or 'off'; default: 127.0.0.1:8600 on boards that joined by \
              a URL, have a profile, or have services in the configuration file";
         Services "no-mdns" "BOOL" = "false", switch(): "Do not publish healthy services as names like web.local";
+        Services "on-alert" "PROGRAM" = "":
+            "Run this program when a problem from `solder status` has lasted a minute, and again when it is resolved";
         #[cfg(feature = "gpio")]
         Devices "gpio" "CHIPS" = "":
             "'auto': publish this board's lines, and serve the devices that the configuration file names; 'simulated': lines in memory, \
              wired together with for example simulated:GPIO22=GPIO27; 'off'; default: auto if there are devices";
         #[cfg(feature = "gpio")]
         Devices "gpio-all" "BOOL" = "false", switch(): "Let any board drive all free lines by their names, for example kitchen/GPIO17";
+        #[cfg(feature = "gpio")]
+        Devices "location" "DEGREES" = "": "Latitude and longitude of this board, such as 52.52,13.40, for sunrise and sunset in schedules";
+        #[cfg(feature = "gpio")]
+        Devices "trust-clock" "BOOL" = "false", switch(): "Run schedules even if neither NTP nor a real-time clock confirms the time";
         #[cfg(feature = "gpio")]
         Devices "device-report-bytes" "BYTES" = "20971520":
             "What this board's devices may write into the log in a day; beyond it their changes are published more rarely";

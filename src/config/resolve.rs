@@ -139,6 +139,7 @@ pub(super) fn settings(written: &Written, surroundings: &Surroundings) -> Result
         board: board(reading),
         card_endurance_bytes: super::endurance::settings(reading)?,
         services,
+        on_alert: super::services::on_alert(reading)?,
         #[cfg(feature = "gpio")]
         devices: super::devices::settings(reading)?,
         #[cfg(feature = "gpio")]

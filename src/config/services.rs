@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     input,
+    programs::{Program, alert},
     services::{KEYS, Service, Settings, plain_name},
 };
 
@@ -48,6 +49,13 @@ pub(super) fn settings(reading: &mut Reading<'_>, joins: bool) -> Result<Setting
     let announces = !reading.switch("no-mdns")?;
     let command_socket = command_socket(reading)?;
     Ok(Settings { services, command_socket, dns, dns_is_optional, announces })
+}
+
+pub(super) fn on_alert(reading: &mut Reading<'_>) -> Result<Option<Program>, String> {
+    let text = Some(reading.text("on-alert")).filter(|text| !text.is_empty());
+    text.map(|text| Program::parse(&text, alert::TIME_LIMIT))
+        .transpose()
+        .map_err(|error| reading.error("on-alert", error))
 }
 
 /// Where programs run. `None`: as children of this process.

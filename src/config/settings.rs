@@ -79,6 +79,7 @@ pub struct Settings {
     /// What can be written to a new card before it is worn out. `None`: not known.
     pub card_endurance_bytes: Option<u64>,
     pub services: services::Settings,
+    pub on_alert: Option<crate::programs::Program>,
     /// `None`: this board has no devices.
     #[cfg(feature = "gpio")]
     pub devices: Option<crate::devices::Settings>,

@@ -398,6 +398,11 @@ impl Reader<'_> {
         }
     }
 
+    /// A property that is a boolean.
+    pub fn any_bool(&mut self) -> io::Result<bool> {
+        Ok(self.signature()? == "b" && self.u32()? != 0)
+    }
+
     fn signature(&mut self) -> io::Result<String> {
         let size = self.u8()?;
         self.string(size.into())

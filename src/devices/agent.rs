@@ -14,8 +14,9 @@ use futures_lite::future::{or, race, yield_now};
 use smol::channel::Sender;
 
 use super::{
+    clock::Clock,
     handle::{Client, Done, Failure, Levels, Order, Request, Requests},
-    hardware::Change,
+    hardware::{Change, sensor_names},
     lines::Lines,
     moving, past,
     pulses::Usage,
@@ -68,6 +69,7 @@ pub(super) struct Agent {
     /// The last number that each sensor returned, before scaling.
     last_readings: BTreeMap<String, f64>,
     files: StateFiles,
+    clock: Clock,
     has_quorum: bool,
     mover: moving::Mover,
     syncing: Option<Job<Snapshot>>,
@@ -103,9 +105,9 @@ impl Agent {
         let (renaming, mover) = moving::begin(&cluster, &settings.devices).await;
         let files = StateFiles::new(&data_dir, &cluster.id().to_string());
         let (reader, names) = (files.clone(), renaming.names);
-        let (local, durable) = smol::unblock(move || {
+        let ((local, durable), sensors) = smol::unblock(move || {
             past::rename(&data_dir, &names);
-            reader.read(&names)
+            (reader.read(&names), sensor_names())
         })
         .await;
         let lines = Lines::new(&settings.chips);
@@ -113,6 +115,8 @@ impl Agent {
             lines: lines.list(settings.devices.values().any(Device::has_line)),
             member: cluster.id().to_string(),
             host: cluster.host_alias().unwrap_or_default(),
+            located: settings.location.is_some(),
+            sensors,
             ..BoardList::default()
         };
         let config = Config {
@@ -127,6 +131,7 @@ impl Agent {
         };
         Agent {
             started: Instant::now(),
+            clock: Clock::new(&settings),
             controller: Controller::new(config, &renaming.rows, local, &durable),
             configured: settings.devices.keys().cloned().collect(),
             devices: settings.devices,
@@ -152,6 +157,7 @@ impl Agent {
     /// Executes effects until the controller has no more.
     pub(super) fn run_controller(&mut self) {
         self.controller.set_clock(unix_time_of_zero(self.now()));
+        self.read_clock();
         loop {
             let effects = self.controller.poll(self.now());
             if effects.is_empty() {
@@ -159,6 +165,16 @@ impl Agent {
             }
             effects.into_iter().for_each(|effect| self.execute(effect));
         }
+    }
+
+    /// A board without schedules does not look at the clock.
+    fn read_clock(&mut self) {
+        if !self.controller.has_schedules() {
+            self.clock.stop(&self.cluster);
+        } else if let Some(check) = self.clock.check(self.now()) {
+            self.spawn(check, |agent, now, result| agent.clock.checked(now, result, &agent.cluster));
+        }
+        self.controller.set_wall_clock(self.clock.read(self.now()));
     }
 
     fn execute(&mut self, effect: Effect) {
@@ -229,11 +245,11 @@ impl Agent {
 
     fn measure(&mut self, name: String) {
         let Kind::Sensor(sensor) = self.devices[&name].kind.clone() else { return };
-        let (scale, last) = (sensor.scale, self.last_readings.get(&name).copied());
-        let reading = sensor.source.read(self.programs.clone(), name.clone(), last);
+        let last = self.last_readings.get(&name).copied();
+        let reading = sensor.source.clone().read(self.programs.clone(), name.clone(), last);
         self.spawn(reading, move |agent, now, result| {
-            agent.last_readings.extend(result.iter().map(|number| (name.clone(), *number)));
-            agent.controller.measured(now, &name, result.map(|number| number * scale));
+            agent.last_readings.extend(result.iter().map(|(number, _)| (name.clone(), *number)));
+            agent.controller.measured(now, &name, result.and_then(|(_, value)| sensor.convert(value)));
         });
     }
 
@@ -283,7 +299,9 @@ impl Agent {
         };
         let edge = poll_fn(|context| self.lines.poll(context));
         let sensed = then(edge, |agent, now, (name, change)| agent.line_changed(now, &name, change));
-        let wakeup = self.controller.next_wakeup().and_then(|at| self.started.checked_add(at));
+        let clock_check = self.clock.check_at.filter(|_| self.controller.has_schedules());
+        let wakeup = self.controller.next_wakeup().into_iter().chain(clock_check).min();
+        let wakeup = wakeup.and_then(|at| self.started.checked_add(at));
         // The quorum comes first, because it tells how old the changes of keys are. Timers are checked after every event.
         let from_cluster = or(quorum, or(synced, changed));
         // Neither a busy line nor a busy cluster may starve the other.

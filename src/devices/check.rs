@@ -24,7 +24,9 @@ pub fn check_hardware(settings: &Settings) -> Vec<String> {
             Kind::Command(program) | Kind::Sensor(Sensor { source: Source::Program(program), .. }) => {
                 check_file(Path::new(program.words.first().map_or("", String::as_str)), true)
             }
-            Kind::Sensor(Sensor { source: Source::File(file), .. }) => check_file(file, false),
+            Kind::Sensor(Sensor { source: Source::File(file), .. }) if file.is_absolute() => {
+                check_file(file, false)
+            }
             _ => hardware.find(device),
         };
         let place = found.map_err(|fault| faults.push(format!("device {name}: {fault}"))).ok().flatten();
@@ -70,7 +72,16 @@ mod tests {
         let interval = Duration::from_secs(60);
         Device::plain(
             "x",
-            Kind::Sensor(Sensor { source, scale: 1.0, unit: String::new(), interval, change: 0.0 }),
+            Kind::Sensor(Sensor {
+                source,
+                scale: 1.0,
+                unit: String::new(),
+                interval,
+                change: 0.0,
+                offset: 0.0,
+                plausible: 0.0..=1.0,
+                retries: 0,
+            }),
         )
     }
 
@@ -81,6 +92,8 @@ mod tests {
             report_bytes_a_day: 0,
             devices: devices.iter().map(|(name, device)| ((*name).to_owned(), device.clone())).collect(),
             command_socket: None,
+            location: None,
+            trusts_clock: false,
         })
     }
 

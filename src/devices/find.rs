@@ -63,8 +63,11 @@ mod tests {
             ]
             .map(|(name, line)| (name.to_owned(), state(line)))
             .into(),
-            boards: [("Kitchen".to_owned(), BoardOverview { host: "corridor".into(), lines, protocol: 1 })]
-                .into(),
+            boards: [(
+                "Kitchen".to_owned(),
+                BoardOverview { host: "corridor".into(), lines, protocol: 1, ..BoardOverview::default() },
+            )]
+            .into(),
             notes: Vec::new(),
         };
         for (given, found) in [

@@ -7,6 +7,7 @@
 
 mod agent;
 mod check;
+mod clock;
 mod control;
 pub mod dangling;
 mod fail_safe;
@@ -34,6 +35,7 @@ pub use self::{
     fail_safe::drive_to_safe_levels,
     find::find,
     handle::{Client, Done, Failure, Handle, Levels, Order, PinCall, PinError, Reported, Requests},
+    hardware::{sensor_names, unit_of_sensor},
     names::{device_name, line_of_pin, plain_name},
     past::{Change, Measured, Past, Told, add_past},
     retired::retire,

@@ -23,6 +23,7 @@ use super::{
 use crate::{
     device::{
         BoardList, DEVICES, DeviceName, Listed, Part,
+        controller::Saved,
         txn::{delete, put},
     },
     store::RevRecord,
@@ -227,7 +228,8 @@ impl<'a> Moves<'a> {
         let now = self.now(&device, changed);
         match part {
             Part::Wire(input) => Some(now.key(&Part::Wire(self.now(&input, changed)))),
-            Part::Label => Some(now.key(&part)),
+            Part::Label | Part::Schedule => Some(now.key(&part)),
+            Part::Saved if has_count(row) => Some(now.key(&part)),
             // The board restores a renamed output from `set`, or from its own files.
             Part::Saved => (now == device).then(|| row.key.clone()),
             // The others say what `set` is.
@@ -271,7 +273,9 @@ impl<'a> Moves<'a> {
         for (key, row) in after.iter().filter(|(key, row)| **key != row.key) {
             let Some((device, part)) = DeviceName::of_key(key) else { continue };
             match part {
-                Part::Wire(_) | Part::Label => drop(puts.insert(key.clone(), row.value.clone())),
+                Part::Wire(_) | Part::Label | Part::Schedule | Part::Saved => {
+                    drop(puts.insert(key.clone(), row.value.clone()))
+                }
                 // A command with a time limit has had its time. The board writes what came of it.
                 Part::Set if !row.lease.is_none() => gone.extend(Some(key).filter(is_there)),
                 Part::Set => {
@@ -316,7 +320,7 @@ impl<'a> Moves<'a> {
         let moved = after.iter().filter(|(key, row)| **key != row.key);
         let mut moved =
             Vec::from_iter(moved.filter_map(|(_, row)| Some((row, DeviceName::of_key(&row.key)?))));
-        moved.retain(|(_, (_, part))| matches!(part, Part::Set | Part::Label | Part::Wire(_)));
+        moved.retain(|(_, (_, part))| matches!(part, Part::Set | Part::Label) || part.is_automation());
         // Wires to outputs of other boards are in none of the ranges above, so they come first.
         moved.sort_by_key(|(_, (device, _))| self.names.contains_key(&*device.board));
         conditions.extend(moved.iter().map(|(row, _)| unchanged(row.key.clone(), row.rev.main)));
@@ -338,13 +342,18 @@ fn known_names(board: &str, rows: &[RevRecord]) -> BTreeSet<String> {
     for row in rows {
         let Some((device, part)) = DeviceName::of_key(&row.key) else { continue };
         let input = match part {
-            Part::Set | Part::Label => None,
+            Part::Set | Part::Label | Part::Schedule => None,
+            Part::Saved if has_count(row) => None,
             Part::Wire(input) => Some(input),
             _ => continue,
         };
         names.extend([device].into_iter().chain(input).filter(|one| one.board == board).map(|one| one.name));
     }
     names
+}
+
+fn has_count(row: &RevRecord) -> bool {
+    serde_json::from_slice(&row.value).is_ok_and(|saved: Saved| saved.count > 0)
 }
 
 fn below(board: &str) -> KeyRange {

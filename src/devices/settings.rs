@@ -1,11 +1,11 @@
 //! The devices of a board, which only its own settings can name.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf, time::Duration};
 
 use crate::{
     device::{
-        Bias, Rules,
-        controller::{Levels, Role, SensorSpec, Spec},
+        Bias, Location, Rules,
+        controller::{CounterSpec, Levels, Role, SensorSpec, Spec},
     },
     programs::Program,
 };
@@ -23,6 +23,9 @@ pub struct Settings {
     pub devices: BTreeMap<String, Device>,
     /// The socket of the unit that runs programs. `None`: they are children of this process.
     pub command_socket: Option<PathBuf>,
+    pub location: Option<Location>,
+    /// Schedules use the clock even if neither NTP nor an RTC confirms it.
+    pub trusts_clock: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,6 +48,10 @@ pub struct Device {
     /// Of an output.
     pub rules: Rules,
     pub kind: Kind,
+    /// Of an input whose pulses are counted.
+    pub counter: Option<CounterSpec>,
+    /// What the device is in Home Assistant.
+    pub class: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +83,11 @@ pub struct Sensor {
     pub source: Source,
     /// The number is multiplied by this.
     pub scale: f64,
+    /// This is added after scaling.
+    pub offset: f64,
+    /// Other values are failed reads.
+    pub plausible: RangeInclusive<f64>,
+    pub retries: u32,
     pub unit: String,
     pub interval: Duration,
     /// Smaller changes are not published.
@@ -84,7 +96,7 @@ pub struct Sensor {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// The kernel or a program updates it.
+    /// A file that the kernel or a program updates, or the name of a kernel sensor such as `bme280/temperature`.
     File(PathBuf),
     /// It prints the number.
     Program(Program),
@@ -92,6 +104,14 @@ pub enum Source {
 
 /// Settings hold no `NaN`.
 impl Eq for Sensor {}
+
+impl Sensor {
+    pub(super) fn convert(&self, number: f64) -> Result<f64, String> {
+        let value = number * self.scale + self.offset;
+        let implausible = || format!("its value {value:.3} is outside `min` and `max`. Check the sensor");
+        self.plausible.contains(&value).then_some(value).ok_or_else(implausible)
+    }
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Drive {
@@ -105,7 +125,15 @@ impl Device {
     /// A line without settings of its own.
     pub fn plain(line: &str, kind: Kind) -> Device {
         let (bias, rules) = (Bias::AsIs, Rules::default());
-        Device { line: line.to_owned(), is_active_low: false, bias, rules, kind }
+        Device {
+            line: line.to_owned(),
+            is_active_low: false,
+            bias,
+            rules,
+            kind,
+            counter: None,
+            class: String::new(),
+        }
     }
 
     /// A free line as an input with this bias, or else as an output.
@@ -117,20 +145,32 @@ impl Device {
     pub(super) fn spec(&self) -> Spec {
         let rules = self.rules.clone();
         let (role, levels) = match self.kind.clone() {
-            Kind::Input(_) => (Role::Input(self.bias), Levels::OnOff),
+            Kind::Input(_) => {
+                (self.counter.clone().map_or(Role::Input(self.bias), Role::Counter), Levels::OnOff)
+            }
             Kind::Output(_) => (Role::Output(rules), Levels::OnOff),
             Kind::Led(_) => (Role::Output(rules), Levels::Unknown),
             Kind::Pwm(_) => (Role::Output(rules), Levels::Dimmable),
             Kind::Command(_) => (Role::Program(rules), Levels::Unknown),
-            Kind::Sensor(Sensor { source, unit, interval, change, .. }) => {
+            Kind::Sensor(Sensor { source, unit, interval, change, retries, .. }) => {
                 let (is_program, time_limit) = match source {
                     Source::File(_) => (false, FILE_TIME_LIMIT),
                     Source::Program(program) => (true, program.time_limit),
                 };
-                (Role::Sensor(SensorSpec { unit, interval, time_limit, change, is_program }), Levels::Unknown)
+                (
+                    Role::Sensor(SensorSpec { unit, interval, time_limit, change, retries, is_program }),
+                    Levels::Unknown,
+                )
             }
         };
-        Spec { line: self.line.clone(), role, levels }
+        Spec { line: self.line.clone(), role, levels, class: self.class.clone() }
+    }
+
+    pub fn unit(&self) -> &str {
+        match (&self.kind, &self.counter) {
+            (Kind::Sensor(Sensor { unit, .. }), _) | (_, Some(CounterSpec { unit, .. })) => unit,
+            _ => "",
+        }
     }
 
     pub fn is_output(&self) -> bool {

@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::{
+    classes,
     identifiers::{Entity, Identifiers},
     topics::{Part, Topic, Topics},
 };
-use crate::device::{DeviceName, Kind, State};
+use crate::device::{DeviceName, Kind, Label, State};
 
 /// All of them, also those of other programs.
 pub(super) const CONFIGS: &str = "homeassistant/device/+/config";
@@ -25,6 +26,9 @@ pub(super) struct Shape {
     unit: String,
     /// What people call it. Empty: as in the settings.
     name: String,
+    room: String,
+    class: Option<String>,
+    state_class: Option<&'static str>,
 }
 
 /// What a retained config tells.
@@ -37,15 +41,31 @@ pub(super) struct Announced {
 
 impl Shape {
     pub(super) fn of(state: &State) -> Shape {
-        let name = state.label.as_ref().map(|label| label.name.clone()).unwrap_or_default();
+        let Label { name, room, .. } = state.label.clone().unwrap_or_default();
         let dims = state.dims && state.kind == Kind::Output && !state.momentary;
-        Shape { kind: state.kind, dims, is_momentary: state.momentary, unit: state.unit.clone(), name }
+        let (class, state_class) = match state.kind {
+            Kind::Sensor => {
+                let (class, state_class) =
+                    classes::of_sensor(&state.class, &state.unit, &state.line, state.counter);
+                (class, Some(state_class))
+            }
+            kind => (
+                classes::classes(kind == Kind::Output, false)
+                    .find(|class| *class == state.class && !state.momentary),
+                None,
+            ),
+        };
+        let (unit, class) = (state.unit.clone(), class.map(str::to_owned));
+        Shape { kind: state.kind, dims, is_momentary: state.momentary, unit, name, room, class, state_class }
     }
 
     fn platform(&self) -> &'static str {
         match self.kind {
             Kind::Output if self.is_momentary => "button",
-            Kind::Output => "switch",
+            Kind::Output => ["light", "fan"]
+                .into_iter()
+                .find(|class| self.class.as_deref() == Some(class))
+                .unwrap_or("switch"),
             Kind::Input => "binary_sensor",
             Kind::Sensor => "sensor",
         }
@@ -116,6 +136,21 @@ fn component(topics: &Topics, entity: &Entity, shape: &Shape) -> Value {
         Kind::Output if shape.is_momentary => {
             json!({"command_topic": of(Part::Set), "payload_press": "pulse"})
         }
+        Kind::Output if shape.platform() != "switch" => {
+            let mut more = json!({"command_topic": of(Part::Set), "payload_on": "on", "payload_off": "off", "state_value_template": known});
+            let level = if shape.platform() == "light" { "brightness" } else { "percentage" };
+            if shape.dims {
+                more[format!("{level}_state_topic")] = json!(of(Part::Level));
+                more[format!("{level}_value_template")] =
+                    json!("{{ None if value == 'unknown' else value | float | round | int }}");
+                more[format!("{level}_command_topic")] = json!(of(Part::Set));
+                more[format!("{level}_command_template")] = json!("{{ value }}%");
+            }
+            if shape.dims && level == "brightness" {
+                (more["brightness_scale"], more["on_command_type"]) = (json!(100), json!("brightness"));
+            }
+            more
+        }
         Kind::Output => json!({
             "command_topic": of(Part::Set), "value_template": known,
             "payload_on": "on", "payload_off": "off", "state_on": "on", "state_off": "off",
@@ -126,14 +161,29 @@ fn component(topics: &Topics, entity: &Entity, shape: &Shape) -> Value {
     };
     if let (Value::Object(component), Value::Object(more)) = (&mut component, more) {
         component.extend(more);
+        let class = shape.class.as_deref().filter(|class| !entity.is_slider && *class != shape.platform());
+        let classes = [("device_class", class), ("state_class", shape.state_class)];
+        component
+            .extend(classes.into_iter().filter_map(|(key, class)| Some((key.to_owned(), json!(class?)))));
         component.retain(|key, _| !(shape.is_momentary && key == "state_topic"));
     }
     component
 }
 
-pub(super) fn config(ids: &Identifiers, board: &str, components: &Map<String, Value>) -> String {
+/// Home Assistant takes an area only for a whole board, so this is the room that most of its devices are in.
+pub(super) fn area(devices: &BTreeMap<String, Shape>) -> Option<String> {
+    let rooms = devices.values().map(|shape| &shape.room).filter(|room| !room.is_empty());
+    rooms.clone().max_by_key(|room| rooms.clone().filter(|other| other == room).count()).cloned()
+}
+
+pub(super) fn config(
+    ids: &Identifiers,
+    board: &str,
+    area: Option<&str>,
+    components: &Map<String, Value>,
+) -> String {
     let (topics, version) = (&ids.topics, env!("CARGO_PKG_VERSION"));
-    json!({
+    let mut config = json!({
         "device": {
             "identifiers": [identifier(&ids.topics, &ids.board(board))],
             "name": board, "manufacturer": "Solder", "sw_version": version,
@@ -142,8 +192,11 @@ pub(super) fn config(ids: &Identifiers, board: &str, components: &Map<String, Va
         "availability": [{"topic": topics.bridge()}, {"topic": topics.board(board)}],
         "availability_mode": "all",
         "components": components,
-    })
-    .to_string()
+    });
+    if let Some(area) = area {
+        config["device"]["suggested_area"] = json!(area);
+    }
+    config.to_string()
 }
 
 /// The platforms of components, by their keys.

@@ -12,6 +12,7 @@
 //! `topics` has the table of topics. `claim` says what happens if other clusters use the same broker.
 
 mod claim;
+mod classes;
 mod commands;
 mod discovery;
 mod election;
@@ -31,6 +32,7 @@ use std::{
 use async_io::Timer;
 use smol::LocalExecutor;
 
+pub use self::classes::{classes, units_of};
 use self::publisher::Publisher;
 use crate::{devices::View, http::decode_path, logging::Reminder, rpc::conditions::MQTT_NOT_RUNNING};
 

@@ -249,13 +249,14 @@ impl Publication {
 
     /// Removes the components in `gone` from Home Assistant.
     fn put_configs(&mut self, board: &str, components: &Map<String, Value>, gone: &BTreeMap<String, String>) {
-        let topic = discovery::topic(&self.ids, board);
+        let (topic, area) =
+            (discovery::topic(&self.ids, board), self.boards.get(board).and_then(discovery::area));
         if !gone.is_empty() {
             let gone = gone.iter().map(|(key, platform)| (key.clone(), json!({ "platform": platform })));
             let between = components.clone().into_iter().chain(gone).collect();
-            self.put(topic.clone(), &discovery::config(&self.ids, board, &between));
+            self.put(topic.clone(), &discovery::config(&self.ids, board, area.as_deref(), &between));
         }
-        self.put(topic, &discovery::config(&self.ids, board, components));
+        self.put(topic, &discovery::config(&self.ids, board, area.as_deref(), components));
     }
 
     /// Removes once more what is gone since this server publishes. Home Assistant, which has connected anew, may have missed it.
@@ -453,7 +454,7 @@ mod tests {
             let direction = if kind == "sensor" { "input" } else { kind }.to_owned();
             let (kind, dims) = (kind.replace("input", "").replace("output", ""), state.contains('%'));
             let (line, unit) = (format!("line{at}"), if kind.is_empty() { "" } else { "°C" }.to_owned());
-            let listed = Listed { line, direction, kind, dims, unit, momentary: false };
+            let listed = Listed { line, direction, kind, dims, unit, ..Listed::default() };
             let error = if state == UNKNOWN { "it is broken".to_owned() } else { String::new() };
             let report =
                 Report { state: state.to_owned(), device: listed.clone(), error, ..Report::default() };

@@ -1,7 +1,8 @@
-//! Programs that the settings of this board name: they switch a device, read a sensor, or check a service.
+//! Programs that the settings of this board name: they switch a device, read a sensor, check a service, or send an alert.
 //!
 //! Only the board's own settings name programs: never a key, a request, or another board.
 
+pub mod alert;
 mod place;
 mod run;
 

@@ -6,7 +6,8 @@
 //!                <----"ok"-------
 //! ```
 //!
-//! Through the socket goes only the name of a device and its level, or `service/NAME` for the check of a service. Without a socket, programs are children of this process.
+//! Through the socket goes only the name of a device and its level, `service/NAME` for the check of a service, or an alert as JSON.
+//! Without a socket, programs are children of this process.
 
 use std::{
     os::unix::net::UnixStream,
@@ -18,7 +19,7 @@ use async_io::Async;
 use futures_lite::{AsyncWriteExt as _, io};
 
 use super::{
-    Program,
+    Program, alert,
     run::{run, text_of},
 };
 use crate::signal::within;
@@ -31,9 +32,13 @@ pub const UNIT: Duration = Duration::from_secs(5);
 pub struct Place(pub Option<PathBuf>);
 
 impl Place {
-    /// Runs the program of `name`, and returns what it printed. An output's program gets the level.
+    /// Runs the program of `name`, and returns what it printed. An output's program gets the level, and that of alerts the alert.
     pub async fn run(self, name: String, program: Program, level: Option<String>) -> Result<String, String> {
-        let Some(socket) = &self.0 else { return run(&program, level.as_deref()).await };
+        let socket = match (&self.0, level.as_deref()) {
+            (Some(socket), _) => socket,
+            (None, Some(json)) if name == alert::NAME => return alert::run(&program, json).await,
+            (None, level) => return run(&program, level).await,
+        };
         let request = format!("{name} {}\n", level.unwrap_or_default());
         let answer = within(program.time_limit + UNIT, ask(socket, &request)).await;
         let answer = answer.ok_or(

@@ -33,9 +33,17 @@ impl Guard {
 
 /// `last` becomes its last word. Returns what it has printed; the error is a sentence. No shell reads the words.
 pub async fn run(program: &Program, last: Option<&str>) -> Result<String, String> {
+    run_with(program, last, &[]).await
+}
+
+pub(super) async fn run_with(
+    program: &Program,
+    last: Option<&str>,
+    variables: &[(&str, String)],
+) -> Result<String, String> {
     let Some((name, words)) = program.words.split_first() else { return Err("it has no program".to_owned()) };
     let mut command = std::process::Command::new(name);
-    command.args(words).args(last);
+    command.args(words).args(last).envs(variables.iter().cloned());
     // With all that it starts, so that all can be ended.
     let guard = last.and_then(|_| Guard::start());
     let leader = guard.as_ref().map(|guard| guard.0.id());

@@ -71,7 +71,7 @@ message! {
         unaware: Vec<String> = 3,
     }
 
-    /// Two devices, each as `BOARD/NAME`.
+    /// Two devices, each as `BOARD/NAME`. For a schedule, `input` is `schedule`.
     pub struct WireEnds {
         input: String = 1,
         output: String = 2,

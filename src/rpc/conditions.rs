@@ -97,6 +97,8 @@ codes! {
         HTTP_OPEN = "http-open",
         HTTPS_NO_CERTIFICATE = "https-no-certificate",
         HTTPS_NOT_LISTENING = "https-not-listening",
+        CLOCK_NOT_SET = "clock-not-set",
+        ALERT_FAILED = "alert-failed",
         OTHER = "other",
     }
     info {

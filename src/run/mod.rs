@@ -43,7 +43,7 @@ use futures_lite::future;
 use smol::{LocalExecutor, Task};
 
 use crate::{
-    api::{Api, Monitor, watch_wear},
+    api::{Api, Monitor, send_alerts, watch_wear},
     config::Settings,
     dns::Dns,
     http::{self, HttpServer, Listener},
@@ -51,6 +51,7 @@ use crate::{
     logging, mdns,
     member::{self, Member, Reach, Start, address_towards, addresses_towards_neighbours},
     peer::{PeerListener, Peers},
+    programs::Place,
     rpc::{Condition, conditions},
     system::{is_own_address, served},
     types::Revision,
@@ -239,6 +240,9 @@ impl Doors {
         let api = Rc::new(api);
         let monitor = Rc::new(Monitor(api.clone()));
         let wear = executor.spawn(watch_wear(api.clone()));
+        let place = Place(settings.services.command_socket.clone());
+        let alerts =
+            settings.on_alert.clone().map(|program| executor.spawn(send_alerts(api.clone(), program, place)));
         let stop = Stop::new();
         let certificate = http::Certificate::default();
         let open = options::http(&settings, Some(certificate.clone()));
@@ -256,7 +260,7 @@ impl Doors {
         signals::wait().await;
         notify::stopping();
         log::info!("stopping: answering what is under way");
-        drop((watchdog, announcing, https, wear));
+        drop((watchdog, announcing, https, wear, alerts));
         #[cfg(feature = "gpio")]
         devices.stop().await;
         stop.ask();

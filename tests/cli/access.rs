@@ -71,7 +71,7 @@ fn a_guest_commands_the_devices_of_its_room() {
         assert_eq!(status, 0, "{command:?}: {errors}");
     }
     let (status, _, errors) = as_guest(&["put", "devices/kitchen/GPIO4/info", "{}"]);
-    assert!(status == 1 && errors.contains("`set`, `press`, `label` and `wire/..`"), "{errors}");
+    assert!(status == 1 && errors.contains("`set`, `press`, `label`, `schedule` and `wire/..`"), "{errors}");
     let (status, _, errors) = as_guest(&["snapshot", "save", "/nowhere/file"]);
     assert!(status != 0 && !errors.contains("saved"), "{errors}");
     let (status, output, errors) = board.run(&["access", "revoke", "guest"]);

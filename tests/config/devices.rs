@@ -258,3 +258,22 @@ fn a_time_that_was_meant_in_milliseconds() {
         assert_eq!(warnings(clear), [""; 0], "{clear}");
     }
 }
+
+#[test]
+fn mistakes_in_the_settings_of_automations() {
+    let directory = TempDir::new().expect("a temporary directory");
+    for (text, expected) in [
+        ("location = '91, 0'", "is not a latitude and a longitude"),
+        ("location = '52,52, 13,40'", "is not a latitude and a longitude"),
+        ("on-alert = 'notify'", "/usr/local/bin/notify"),
+        ("[devices.a]\nsensor = 'cpu/temperature'\nmin = 5\nmax = 1", "`min` is greater than `max`"),
+        ("[devices.a]\nsensor = 'cpu/temperature'\nclass = 'energy'", "one of these units: Wh"),
+        ("[devices.a]\nline = 'GPIO1'\nclass = 'fan'", "door"),
+        ("[devices.a]\ncounter = true", "a counter needs an input line"),
+        ("[devices.a]\ncounter = true\nline = 'GPIO1'\ninterval = '5s'", "at least a minute"),
+    ] {
+        let error =
+            resolve(&format!("--config-file {}", file(&directory, text)), &machine("")).expect_err(text);
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+}

@@ -1,8 +1,11 @@
 //! Devices on several boards, through commands, MQTT and pigpio.
 
+mod alerts;
+mod automations;
 mod commands;
 mod costs;
 mod mqtt;
 mod pigpio;
+mod recipes;
 mod safety;
 mod views;

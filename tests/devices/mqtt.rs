@@ -411,3 +411,47 @@ fn simulated_board(flags: &[&str]) -> Cluster {
     until("its lines are published", || cluster.value(0, "devices/m0").is_some());
     cluster
 }
+
+#[test]
+fn home_assistant_gets_classes_and_an_area() {
+    if skip_on_etcd() {
+        return;
+    }
+    let broker = Broker::start();
+    let devices = [
+        ("lamp", "pwm = 'pwmchip0:0'\nclass = 'Light'", r#"["light",null,null]"#),
+        ("fan", "line = 'GPIO2'\ndirection = 'output'\nclass = 'fan'", r#"["fan",null,null]"#),
+        ("plain", "line = 'GPIO3'\ndirection = 'output'", r#"["switch",null,null]"#),
+        ("gate", "line = 'GPIO4'\nclass = 'garage door'", r#"["binary_sensor","garage_door",null]"#),
+        ("air", "sensor = 'bme280/temperature'", r#"["sensor","temperature","measurement"]"#),
+        ("damp", "sensor = 'bme280/humidity'", r#"["sensor","humidity","measurement"]"#),
+        ("tank", "sensor = '/none'\nunit = 'L'", r#"["sensor",null,"measurement"]"#),
+        ("water", "line = 'GPIO5'\ncounter = true\nunit = 'L'", r#"["sensor","water","total_increasing"]"#),
+        (
+            "gas",
+            "line = 'GPIO6'\ncounter = true\nunit = 'm³'\nclass = 'gas'",
+            r#"["sensor","gas","total_increasing"]"#,
+        ),
+    ];
+    let tables: String =
+        devices.iter().map(|(name, keys, _)| format!("[devices.{name}]\n{keys}\n")).collect();
+    let board =
+        super::recipes::Board::start("hall", &format!("mqtt = 'mqtt://{}'\n{tables}", broker.address), 0);
+    for (name, room) in [("lamp", "Hall"), ("fan", "Attic"), ("gate", "Hall")] {
+        board.run(&format!(r#"solder put devices/hall/{name}/label '{{"name":"{name}!","room":"{room}"}}'"#));
+    }
+    let topic = "homeassistant/device/solder-hall/config";
+    until("the config has all labels", || broker.text(topic).contains("gate!"));
+    let config: Value = serde_json::from_str(&broker.text(topic)).expect("JSON");
+    assert_eq!(config["device"]["suggested_area"], "Hall");
+    for (name, _, expected) in devices {
+        let component = &config["components"][name];
+        let found = Value::from_iter(
+            ["platform", "device_class", "state_class"].map(|field| component[field].clone()),
+        );
+        assert_eq!(
+            (&*found.to_string(), &component["unique_id"]),
+            (expected, &Value::from(format!("solder-hall-{name}")))
+        );
+    }
+}

@@ -90,7 +90,7 @@ fn timed_commands_and_pulses_work_from_any_board() {
         );
         until("the pump is off again", || shed.calls("pump") == format!("off{}", " on off".repeat(from + 1)));
         assert!(run(&["gpio", "pulse", "m0/lamp"]).2.contains("--for"));
-        assert!(run(&["gpio", "set", "m0/pump", "off", "--for", "1s"]).2.contains("--for needs"));
+        assert!(run(&["gpio", "set", "m0/pump", "toggle", "--for", "1s"]).2.contains("--for needs"));
     }
     assert_eq!(shed.calls("door"), "on off on off");
 }

@@ -32,6 +32,7 @@ fn commands_and_wires_follow_a_new_name() {
     is(&site, "kitchen/button", "off");
     ok(&site, 0, &["gpio", "set", "kitchen/GPIO17", "on"]);
     ok(&site, 0, &["gpio", "wire", "kitchen/button", "kitchen/GPIO17", "--toggle"]);
+    ok(&site, 0, &["put", "devices/kitchen/GPIO17/schedule", "paused 18:00 to 23:00"]);
     let url = site.invite(0, &[]);
     site.serve(1, &["--discovery", &url, "--gpio=simulated"]);
     site.wait_until_serving(1);
@@ -62,4 +63,5 @@ fn commands_and_wires_follow_a_new_name() {
     is(&site, "hall/light/set", "off");
     let wires = ok(&site, 0, &["get", "--prefix", "--keys-only", "devices/hall/light/wire/"]);
     assert_eq!(wires.trim(), "devices/hall/light/wire/hall/bell");
+    is(&site, "hall/light/schedule", "paused 18:00 to 23:00");
 }

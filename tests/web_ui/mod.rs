@@ -498,3 +498,65 @@ fn a_program_that_failed_is_red_although_its_state_is_known() {
         Command::new(binary()).args(["status", "--endpoints", &server.address().to_string()]).output();
     assert!(String::from_utf8_lossy(&status.expect("it runs").stdout).contains("hall/blinds: no motor"));
 }
+
+#[test]
+fn automations_are_changed_and_paused_on_a_phone() {
+    let Some(mut browser) = Browser::start() else { return };
+    let folder = tempfile::TempDir::new().expect("a temporary directory");
+    let [degrees, config] = ["degrees", "solder.toml"].map(|name| folder.path().join(name));
+    std::fs::write(&degrees, "19").expect("free space");
+    std::fs::write(&config, format!("[devices.temp]\nsensor = {degrees:?}\nunit = '°C'\n"))
+        .expect("free space");
+    let server = board(&["--name=kitchen", "--trust-clock", &format!("--config-file={}", config.display())]);
+    let (threshold, schedule) =
+        ("devices/kitchen/GPIO17/wire/kitchen/temp", "devices/kitchen/GPIO17/schedule");
+    put(&server, threshold, "below 20 until 21 min-off 1ms while kitchen/GPIO27 off");
+    put(&server, schedule, "paused 18:00 to 23:00 on mon-fri");
+    put(&server, "devices/kitchen/temp/label", MARKUP);
+    browser.look(360, false);
+    browser.open(&url(&server, ""));
+    let tap = |browser: &mut Browser, selector: &str| {
+        browser.until(&format!("document.querySelector({selector:?})"));
+        browser.value(&format!("document.querySelector({selector:?}).click()"));
+    };
+    let shows = |browser: &mut Browser, text: &str| {
+        browser.until(&format!("document.body.innerText.includes({text:?})"))
+    };
+    let save = |browser: &mut Browser, field: usize, value: &str| {
+        browser.value(&format!("document.querySelectorAll('dialog form input')[{field}].value = {value:?}"));
+        tap(browser, "dialog form .main");
+    };
+    let stored = |key: &str| call(&server, "GET", &path(key), "").text().to_owned();
+    tap(&mut browser, "[data-id='kitchen/GPIO17 words']");
+    shows(
+        &mut browser,
+        &format!(
+            "On when {MARKUP} is below 20 °C, off at 21 °C, off for at least 1 ms, but only while GPIO27 is off."
+        ),
+    );
+    shows(&mut browser, "Next: off at 21 °C");
+    assert_eq!(browser.value("[...document.querySelectorAll('dialog *')].some((one) => one.getBoundingClientRect().right > innerWidth)"), false);
+
+    tap(&mut browser, "[aria-label^='Change: On when']");
+    save(&mut browser, 1, "19");
+    shows(&mut browser, "which must be above 20");
+    save(&mut browser, 1, "22,5");
+    shows(&mut browser, "Next: off at 22.5 °C");
+    assert_eq!(stored(threshold), "below 20 until 22.5 min-off 1ms while kitchen/GPIO27 off");
+    tap(&mut browser, "[aria-label^='Pause: On when']");
+    browser.until(&format!("{LAMP}.ariaChecked === 'false' && !document.querySelector('dialog form')"));
+
+    tap(&mut browser, "[aria-label='Change: On from 18:00 to 23:00 (Mon–Fri).']");
+    save(&mut browser, 0, "sunset");
+    shows(&mut browser, "needs its location");
+    save(&mut browser, 0, "5pm");
+    tap(&mut browser, "[aria-label^='Resume: On from 17:00']");
+    shows(&mut browser, "Next: o");
+    assert_eq!(stored(schedule), "17:00 to 23:00 on mon-fri");
+    assert_eq!(
+        (browser.value("window.hacked"), browser.errors.len()),
+        (Value::Null, 0),
+        "{:?}",
+        browser.errors
+    );
+}

@@ -84,14 +84,14 @@ impl Serve for rpc::AccessEndRequest {
             Vec::new()
         };
         if self.wires {
-            for (output, input) in &wires {
-                let range = KeyRange::single(output.key(&Part::Wire(input.clone())));
+            for (output, part) in &wires {
+                let range = KeyRange::single(output.key(part));
                 let delete = Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
                 api.member.propose(delete).await.map_err(|error| but_revoked(Refusal::of_write(error)))?;
             }
         }
-        let ends = |(output, input): (DeviceName, DeviceName)| rpc::WireEnds {
-            input: input.to_string(),
+        let ends = |(output, part): (DeviceName, Part)| rpc::WireEnds {
+            input: part.source(),
             output: output.to_string(),
         };
         Ok(rpc::AccessEndResponse {
@@ -102,17 +102,17 @@ impl Serve for rpc::AccessEndRequest {
     }
 }
 
-/// The wires whose keys begin with the prefix, each as its output and its input.
-async fn wires_below(api: &Api, prefix: &[u8]) -> Result<Vec<(DeviceName, DeviceName)>, Refusal> {
+/// The wires and schedules whose keys begin with the prefix.
+async fn wires_below(api: &Api, prefix: &[u8]) -> Result<Vec<(DeviceName, Part)>, Refusal> {
     let Some(range) = KeyRange::prefix(prefix).overlap(&KeyRange::prefix(DEVICES.as_bytes())) else {
         return Ok(Vec::new());
     };
     let (rows, _) = api.member.read_here(range).await?;
-    let wires = rows.iter().filter_map(|row| match DeviceName::of_key(&row.key)? {
-        (output, Part::Wire(input)) => Some((output, input)),
-        _ => None,
-    });
-    Ok(wires.collect())
+    Ok(rows
+        .iter()
+        .filter_map(|row| DeviceName::of_key(&row.key))
+        .filter(|(_, part)| part.is_automation())
+        .collect())
 }
 
 /// The names of boards that are offline or not current, and so miss a change. Empty also if that cannot be told.

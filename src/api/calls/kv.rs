@@ -49,8 +49,7 @@ impl ServeInto for rpc::RangeRequest {
 
 impl ServeInto for rpc::PutRequest {
     fn needs(&self) -> Needs {
-        let needs =
-            Needs::of_put(&self.key).with_value(&self.key, self.value.len()).with_lease(self.lease, true);
+        let needs = Needs::of_put(&self.key).with_value(&self.key, &self.value).with_lease(self.lease, true);
         if self.prev_kv { needs.and(Need::Read(KeyRange::single(self.key.clone()))) } else { needs }
     }
 

@@ -1,6 +1,10 @@
 //! /metrics in Prometheus' text form, with etcd's names where the meaning is the same, so that etcd's dashboards work.
 
-use std::{collections::BTreeSet, fmt::Write, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fmt::{Display, Write},
+    time::Duration,
+};
 
 use crate::{
     api::{
@@ -8,6 +12,7 @@ use crate::{
         calls::Counters,
         forms::status,
         monitoring::{Wear, process::Process},
+        rights::Caller,
     },
     http::{Closed, Exchange, Head, Traffic},
     member::{Figures, PeerFigures, Status},
@@ -17,7 +22,12 @@ use crate::{
 /// Like etcd's label, without the last part of the version.
 const CLUSTER_MINOR: &str = "3.5";
 
-pub(in crate::api) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+#[cfg_attr(not(feature = "gpio"), expect(unused_variables))]
+pub(in crate::api) async fn handle(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
     let mut page = Page(String::with_capacity(8 << 10));
     page.member(&api.member.figures());
     page.peers(api.member.id(), &api.member.peer_figures());
@@ -36,6 +46,13 @@ pub(in crate::api) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Re
     #[cfg(feature = "gpio")]
     if let Some(devices) = api.devices.as_ref().and_then(|view| view.own()) {
         page.devices(devices.reported());
+        if let Ok(readable) = crate::api::rest::devices::Readable::of(api, caller).await {
+            let (board, mut reports) = (api.member.name(), devices.reports().await);
+            reports.retain(|name, report| {
+                !report.device.line.is_empty() && readable.has(api, &format!("{board}/{name}"))
+            });
+            page.device_states(&board, &reports);
+        }
     }
     page.process(&Process::look());
     if let Some(wear) = api.wear.wear() {
@@ -70,7 +87,7 @@ macro_rules! metrics {
 }
 
 impl Page {
-    fn one(&mut self, name: &str, kind: &str, help: &str, value: impl std::fmt::Display) {
+    fn one(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
         self.about(name, kind, help);
         writeln!(self.0, "{name} {value}").expect(WRITTEN);
     }
@@ -79,7 +96,7 @@ impl Page {
         writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}").expect(WRITTEN);
     }
 
-    fn gauge(&mut self, name: &str, help: &str, value: impl std::fmt::Display) {
+    fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.one(name, "gauge", help, value);
     }
 
@@ -91,7 +108,27 @@ impl Page {
         }
     }
 
-    fn counter(&mut self, name: &str, help: &str, value: impl std::fmt::Display) {
+    #[cfg(feature = "gpio")]
+    fn device_states(
+        &mut self,
+        board: &str,
+        reports: &std::collections::BTreeMap<String, crate::device::Report>,
+    ) {
+        use crate::device::{Level, Report, UNKNOWN};
+        let of = |value: fn(&Report) -> Option<f64>| {
+            reports.iter().filter_map(move |(name, report)| {
+                let [board, name, unit] = [board, name, &report.device.unit].map(escape);
+                Some((format!("board=\"{board}\",device=\"{name}\",unit=\"{unit}\""), value(report)?))
+            })
+        };
+        metrics! { self,
+            gauges "solder_device_up" = of(|report| Some((report.state != UNKNOWN).into())), "Whether the state of a device is known.";
+            gauges "solder_device_state" = of(|report| Level::parse(&report.state).map(Level::fraction)), "The level of an input or output, from 0 (off) to 1 (on).";
+            gauges "solder_device_value" = of(|report| report.state.parse().ok()), "The value of a sensor or counter.";
+        }
+    }
+
+    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.one(name, "counter", help, value);
     }
 
@@ -125,14 +162,20 @@ impl Page {
     }
 
     /// Values of one metric, each with its labels.
-    fn each(&mut self, name: &str, kind: &str, help: &str, values: impl IntoIterator<Item = (String, u64)>) {
+    fn each(
+        &mut self,
+        name: &str,
+        kind: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (String, impl Display)>,
+    ) {
         self.about(name, kind, help);
         for (labels, value) in values {
             writeln!(self.0, "{name}{{{labels}}} {value}").expect(WRITTEN);
         }
     }
 
-    fn gauges(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (String, u64)>) {
+    fn gauges(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (String, impl Display)>) {
         self.each(name, "gauge", help, values);
     }
 
@@ -189,7 +232,7 @@ impl Page {
 
     fn conditions(&mut self, api: &Api) {
         let labels = api.member.conditions().into_iter().map(|one| {
-            let subject = one.subject.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            let subject = escape(&one.subject);
             (format!("code=\"{}\",severity=\"{}\",subject=\"{subject}\"", one.code, one.severity), 1)
         });
         metrics! { self,
@@ -298,7 +341,7 @@ impl Page {
         }
     }
 
-    fn known(&mut self, name: &str, help: &str, value: Option<impl std::fmt::Display>) {
+    fn known(&mut self, name: &str, help: &str, value: Option<impl Display>) {
         if let Some(value) = value {
             self.gauge(name, help, value);
         }
@@ -311,6 +354,10 @@ impl Page {
             gauges "solder_build_info" = of("version", env!("CARGO_PKG_VERSION")), "The version of solder.";
         }
     }
+}
+
+fn escape(label: &str) -> String {
+    label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 /// In the shortest exact form: 0.001, 8.192.

@@ -7,8 +7,10 @@
 //!     boards, others     all boards; the others are asked
 //!     live               devices and services
 //!     summary            the headline, and one list of all conditions
+//!     alerts             runs a program for conditions that last
 //! ```
 
+mod alerts;
 pub(super) mod boards;
 pub(super) mod live;
 mod others;
@@ -23,7 +25,7 @@ use serde_json::{Value, json};
 use self::others::Others;
 #[cfg(feature = "page")]
 pub(super) use self::others::ask_all;
-pub use self::summary::summarize;
+pub use self::{alerts::send_alerts, summary::summarize};
 use super::{
     Api,
     forms::{Code, Fault, Refusal, status, text},
@@ -100,8 +102,13 @@ const OTHERS_WITHIN: Duration = Duration::from_secs(4);
 
 async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
     api.authorize(caller, Needs::of(Need::Known)).await?;
+    send(exchange, &collect(api, caller, true).await?).await
+}
+
+/// `asks_others`: the other boards are asked for what only they know.
+async fn collect(api: &Api, caller: &Caller, asks_others: bool) -> Result<Value, Fault> {
     api.member.replayed().await;
-    if let Some(asking) = api.overview.ask_others(api) {
+    if asks_others && let Some(asking) = api.overview.ask_others(api) {
         within(OTHERS_WITHIN, asking).await;
     }
     let seen = boards::all(api).await?;
@@ -114,7 +121,7 @@ async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Resu
         "troubles": if may_see_troubles(api, caller).await { troubles(api).await? } else { Value::Null },
     });
     summarize(&mut overview);
-    send(exchange, &overview).await
+    Ok(overview)
 }
 
 /// Their reasons may quote values of any key.

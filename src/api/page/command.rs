@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::{Api, Caller, Exchange, Fault, body, send, wrong};
 use crate::{
-    api::rest::devices::{client, command, order, withdraw},
-    device::DeviceName,
+    api::rest::devices::{client, command, order, overview, withdraw},
+    device::{Automation, DeviceName, Part},
     devices::When,
 };
 
@@ -32,4 +32,21 @@ pub(super) async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'
         }
         Err(fault) => Err(fault),
     }
+}
+
+/// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and returns the value in its normal form.
+pub(super) async fn check_automation(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Fault> {
+    let request = body(exchange).await?;
+    let [output, source, value] =
+        ["output", "source", "value"].map(|part| request[part].as_str().unwrap_or_default());
+    let (output, part) =
+        (DeviceName::exact(output).ok_or_else(|| wrong("that is no device"))?, Part::of_source(source));
+    let automation = Automation::parse(&part, value).map_err(wrong)?;
+    api.check_value(caller, &output.key(&part), value.as_bytes()).await?;
+    overview(api, caller, false).await?.check(&output, &part, &automation).map_err(wrong)?;
+    send(exchange, &json!({ "value": automation.to_string() })).await
 }

@@ -120,8 +120,7 @@ pub(super) async fn change(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     let request = body(exchange).await?;
     let (key, shown) = shown(&request)?;
     let value = request["value"].as_str().ok_or_else(|| wrong("there is no value"))?;
-    api.authorize(caller, Needs::of_put(&key)).await?;
-    api.check_value(caller, &key, value.as_bytes())?;
+    api.check_value(caller, &key, value.as_bytes()).await?;
     // A changed value keeps its lease.
     let ignore_lease = shown > Revision(0);
     let put = PutRequest {

@@ -10,6 +10,7 @@
 //!   gone       /page/gone                  deleted keys whose values may still be in the history
 //!   onward     /page/onward, /page/keep    one-time codes for the pages of other boards, for when this one fails
 //!   command    /page/device                switches an output, and waits for what its board says
+//!              /page/automation            checks an automation before the page writes its key
 //!   backup     /page/backup                the whole store as a file
 //!   code       /page/qr                    the modules of a QR code
 //!              /page/v3/..                 any call of the API, with the rights of this browser
@@ -120,6 +121,8 @@ async fn change(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<
         "/qr" => code::answer(exchange).await,
         #[cfg(feature = "gpio")]
         "/device" => command::answer(api, caller, exchange).await,
+        #[cfg(feature = "gpio")]
+        "/automation" => command::check_automation(api, caller, exchange).await,
         _ => Ok(text::not_found(exchange).await?),
     }
 }

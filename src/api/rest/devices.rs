@@ -25,7 +25,7 @@ use crate::{
     },
     auth::Need,
     device::{Action, DEVICES, DeviceName, House, Level, Overview, Part},
-    devices::{Client, Command, Done, Failure, View, When, dangling, find},
+    devices::{Client, Command, Done, Failure, View, When, dangling, find, sensor_names},
     http::{BodyError, Closed, Exchange, Head},
     input,
     types::{Bytes, KeyRange},
@@ -63,9 +63,15 @@ pub(in crate::api) async fn handle(
 
 async fn read(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
     query::strict(exchange.query(), &[])?;
-    let overview = overview(api, caller, true).await?;
+    let mut overview = overview(api, caller, true).await?;
     let text = match name {
-        "" => serde_json::to_vec(&overview),
+        "" => {
+            // A 1-Wire sensor may have been connected since the start.
+            if let Some(own) = overview.boards.get_mut(&api.member.name()) {
+                own.sensors = smol::unblock(sensor_names).await;
+            }
+            serde_json::to_vec(&overview)
+        }
         name => {
             let device = found(name, &overview)?;
             let state = overview.devices.get(&device.to_string());
@@ -78,7 +84,7 @@ async fn read(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_
 }
 
 /// What the client may read of all devices. `is_newest`: with every change that was acknowledged before.
-async fn overview(api: &Api, caller: &Caller, is_newest: bool) -> Result<Overview, Fault> {
+pub(in crate::api) async fn overview(api: &Api, caller: &Caller, is_newest: bool) -> Result<Overview, Fault> {
     let readable = Readable::of(api, caller).await?;
     // A board's own devices obey at once, also while it does not know yet that it is cut off.
     let house = if is_newest { view(api)?.read().await? } else { view(api)?.look().await? };

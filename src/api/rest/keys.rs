@@ -185,7 +185,7 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let ttl = query.first("ttl").map(ttl_s).transpose()?;
     let condition = condition(exchange)?;
     let value = body(api, exchange).await?;
-    api.check_value(caller, &key, &value)?;
+    api.check_value(caller, &key, &value).await?;
     #[cfg(feature = "gpio")]
     if condition == Condition::Always
         && ttl.is_none()

@@ -4,12 +4,13 @@ use std::fmt;
 
 use crate::{
     auth::Need,
-    device::{DeviceName, Part},
+    device::{Automation, DeviceName, Part},
     types::{Bytes, KeyRange, LeaseId},
 };
 
 /// The longest command to a device, and the longest wire.
 pub(in crate::api) const COMMAND_BYTES_MAX: usize = 256;
+pub(super) const SCHEDULE_BYTES_MAX: usize = 1024;
 
 /// What a request needs in total.
 #[derive(Debug, Default)]
@@ -67,14 +68,22 @@ impl Needs {
         }
     }
 
-    /// What a value of this length needs, besides `of_put`.
-    pub(in crate::api) fn with_value(self, key: &[u8], bytes: usize) -> Needs {
+    /// What this value needs, besides `of_put`.
+    pub(in crate::api) fn with_value(mut self, key: &[u8], value: &[u8]) -> Needs {
         let part = DeviceName::of_key(key).map(|(_, part)| part);
         let is_command = matches!(part, Some(Part::Set | Part::Press));
-        let is_short = is_command || matches!(part, Some(Part::Wire(_)));
+        let bytes_max = match &part {
+            Some(Part::Schedule) => SCHEDULE_BYTES_MAX,
+            Some(Part::Set | Part::Press | Part::Wire(_)) => COMMAND_BYTES_MAX,
+            _ => usize::MAX,
+        };
+        // Through `while`, the output also shows what that device does.
+        let parse = |part| Automation::parse(&part, &String::from_utf8_lossy(value)).ok()?.gate;
+        let gate = part.filter(Part::is_automation).and_then(parse);
+        self.needs.extend(gate.map(|gate| Need::Read(KeyRange::single(gate.device.key(&Part::State)))));
         Needs {
             takes_room: self.takes_room || !is_command,
-            has_long_command: self.has_long_command || is_short && bytes > COMMAND_BYTES_MAX,
+            has_long_command: self.has_long_command || value.len() > bytes_max,
             ..self
         }
     }

@@ -14,7 +14,7 @@ use std::{borrow::Cow, cell::RefCell, fmt, time::Instant};
 
 use super::{
     cookie::cookie,
-    needs::{COMMAND_BYTES_MAX, Needs, OfUsers},
+    needs::{COMMAND_BYTES_MAX, Needs, OfUsers, SCHEDULE_BYTES_MAX},
 };
 use crate::{
     api::{
@@ -226,7 +226,7 @@ impl Api {
         let name = granted.credential.access();
         if needs.has_long_command {
             let why = format!(
-                "the access {name} may write at most {COMMAND_BYTES_MAX} bytes into a key of a device"
+                "the access {name} may write at most {COMMAND_BYTES_MAX} bytes into a key of a device, and {SCHEDULE_BYTES_MAX} into a schedule"
             );
             return Err(Refusal::from(AuthError::Denied).because(why));
         }
@@ -241,15 +241,13 @@ impl Api {
     }
 
     /// The same for a value that comes after its client was authorized.
-    pub(in crate::api) fn check_value(
+    pub(in crate::api) async fn check_value(
         &self,
         caller: &Caller,
         key: &[u8],
         value: &[u8],
     ) -> Result<(), Refusal> {
-        let Caller::Access(granted) = caller else { return Ok(()) };
-        let needs = Needs::default().with_value(key, value.len());
-        if granted.rights.are_full() { Ok(()) } else { self.check_values(granted, &needs) }
+        self.authorize(caller, Needs::of_put(&key.into()).with_value(key, value)).await
     }
 
     /// What boards say of their devices is written by them alone, whatever a client with limits may write elsewhere.
@@ -266,7 +264,7 @@ impl Api {
             };
             if let Some(part) = closed {
                 let why = format!(
-                    "{client} may change devices only by their keys `set`, `press`, `label` and `wire/..`, and only boards write {}",
+                    "{client} may change devices only by their keys `set`, `press`, `label`, `schedule` and `wire/..`, and only boards write {}",
                     keys(&part)
                 );
                 return Err(Refusal::from(AuthError::Denied).because(why));

@@ -21,8 +21,9 @@ const CHANGES_EVERY: Duration = Duration::from_secs(10);
 const QUARTER_S: i64 = 900;
 const DAY_S: i64 = 86_400;
 
-const EVERYWHERE: &str =
-    "[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n\n[devices.button]\nline = \"GPIO27\"\n";
+/// The service is only for the demo, so it is not announced. Its clock is that of a desktop.
+const EVERYWHERE: &str = "location = \"51.48, 0\"\ntrust-clock = true\nno-mdns = true\ndns = \"off\"\n\n\
+     [devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n\n[devices.button]\nline = \"GPIO27\"\n";
 
 struct Board {
     /// Beside lamp, button and sensor.
@@ -53,8 +54,9 @@ const BOARDS: [Board; 3] = [
         ],
     },
     Board {
-        settings: "[devices.shelf]\npwm = \"pwmchip0:0\"\n",
+        settings: "[devices.shelf]\npwm = \"pwmchip0:0\"\n\n[devices.heater]\nline = \"GPIO23\"\ndirection = \"output\"\n",
         labels: &[
+            ("heater", r#"{"name":"Heater","room":"Living room","picture":"heater"}"#),
             ("lamp", r#"{"name":"Hall light","room":"Hall","picture":"ceiling","favourite":true}"#),
             ("shelf", r#"{"name":"Shelf lights","room":"Living room","picture":"lamp"}"#),
             ("button", r#"{"name":"Door bell","room":"Hall","picture":"button"}"#),
@@ -85,8 +87,14 @@ fn sensor(dir: &Path, board: usize) -> std::path::PathBuf {
     dir.join(format!("n{}.temperature", board + 1))
 }
 
-/// The settings file of a board.
-pub(super) fn settings(dir: &Path, board: usize) -> String {
+/// The keys of a thermostat and a schedule, each with the number of boards that it needs.
+const AUTOMATIONS: [(usize, &str, &str); 2] = [
+    (2, "devices/n2/heater/wire/n2/temperature", "below 20 until 20.3"),
+    (1, "devices/n1/worktop/schedule", "06:30 to sunrise on mon-fri; sunset-30m to 23:00"),
+];
+
+/// The config file of a board whose web UI has this port.
+pub(super) fn settings(dir: &Path, board: usize, port: u16) -> String {
     let more = BOARDS.get(board).map(|one| {
         let file = toml::Value::String(sensor(dir, board).display().to_string());
         format!(
@@ -94,16 +102,21 @@ pub(super) fn settings(dir: &Path, board: usize) -> String {
             one.settings
         )
     });
-    format!("{EVERYWHERE}{}", more.unwrap_or_default())
+    format!(
+        "{EVERYWHERE}\n[service.dashboard]\naddress = \"127.0.0.1\"\nport = {port}\n{}",
+        more.unwrap_or_default()
+    )
 }
 
-/// The keys below `devices/` that name the devices of the boards.
-pub(super) fn labels(boards: usize) -> impl Iterator<Item = (String, &'static str)> {
-    BOARDS.iter().take(boards).enumerate().flat_map(|(board, one)| {
+/// The keys that name and automate the devices of the boards.
+pub(super) fn keys(boards: usize) -> impl Iterator<Item = (String, &'static str)> {
+    let automations = AUTOMATIONS.into_iter().filter(move |(needed, ..)| *needed <= boards);
+    let labels = BOARDS.iter().take(boards).enumerate().flat_map(|(board, one)| {
         one.labels
             .iter()
             .map(move |(device, label)| (format!("devices/n{}/{device}/label", board + 1), *label))
-    })
+    });
+    labels.chain(automations.map(|(_, key, value)| (key.to_owned(), value)))
 }
 
 fn now_s() -> i64 {

@@ -74,8 +74,8 @@ pub(super) async fn prepare(
     #[cfg(feature = "gpio")]
     {
         put(&client, format!("devices/{lamp}/wire/n1/button"), "toggle").await;
-        for (key, label) in super::house::labels(boards) {
-            put_unless_there(&client, &key, &[label]).await;
+        for (key, value) in super::house::keys(boards) {
+            put_unless_there(&client, &key, &[value]).await;
         }
     }
     for (key, values) in EXAMPLES {

@@ -58,7 +58,10 @@ impl Place {
         use super::house;
         house::weather(&self.dir, self.members())?;
         for number in 0..self.members() {
-            fs::write(self.dir.join(settings_file(number)), house::settings(&self.dir, number))?;
+            fs::write(
+                self.dir.join(settings_file(number)),
+                house::settings(&self.dir, number, self.ports[number][0]),
+            )?;
         }
         Ok(())
     }
@@ -177,7 +180,7 @@ impl Place {
         let devices = if cfg!(feature = "gpio") {
             format!(
                 "\n\nEach has a button and a lamp, which are simulated. n1/button switches {}:\n\n  solder gpio press n1/button\n  solder \
-                 gpio list",
+                 gpio list\n  solder gpio automations",
                 self.lamp()
             )
         } else {

@@ -9,7 +9,9 @@ pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session)
         Output::new().line(serde_json::to_string(&overview).expect("texts and numbers"));
         return Ok(());
     }
-    if overview.devices.is_empty() && overview.boards.values().all(|board| board.lines.is_empty()) {
+    if overview.devices.is_empty()
+        && overview.boards.values().all(|board| board.lines.is_empty() && board.sensors.is_empty())
+    {
         return Err(Failure::error(
             "no board has published its lines: `gpio = \"auto\"` in a board's settings does that, and `solder serve --gpio simulated` \
              shows simulated ones",
@@ -17,6 +19,9 @@ pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session)
     }
     let mut output = Output::new();
     output.columns(&rows(&overview));
+    for (board, known) in overview.boards.iter().filter(|(_, known)| !known.sensors.is_empty()) {
+        output.single_line(format_args!("Sensors found on {board}: {}", known.sensors.join(", ")));
+    }
     overview.notes.iter().for_each(|note| output.single_line(format_args!("Note: {note}")));
     Ok(())
 }

@@ -1,14 +1,17 @@
 //! `gpio`: the devices and lines of all boards.
 
+mod automations;
 mod list;
 mod server;
-mod wires;
 
 use std::time::Duration;
 
 use clap::Subcommand;
 
-use self::{server::Devices, wires::WireArguments};
+use self::{
+    automations::{ScheduleArguments, WireArguments},
+    server::Devices,
+};
 use super::{Failure, Format, Output, Session, values};
 use crate::{
     device::{Action, Health, Overview, State},
@@ -36,7 +39,7 @@ pub(super) enum Command {
         /// If the board is away, let it carry out the command when it is back.
         #[arg(long)]
         when_back: bool,
-        /// Switch the output off again after this time, for example 10min.
+        /// Keep the level for this time, for example 10min. Then the output goes off, or its automation takes over.
         #[arg(long = "for", value_name = "DURATION", value_parser = values::some_time)]
         duration: Option<Duration>,
     },
@@ -50,8 +53,15 @@ pub(super) enum Command {
         /// BOARD/NAME.
         device: String,
     },
-    /// Let an input switch an output, also of another board.
+    /// Let an input or a sensor switch an output on any board.
     Wire(WireArguments),
+    /// Switch an output on during a daily window. Run it again to add more windows.
+    Schedule(ScheduleArguments),
+    /// List all wires, thresholds and schedules, with their next change.
+    Automations {
+        /// Only those for outputs of this board.
+        board: Option<String>,
+    },
     /// List what inputs switch.
     Wires {
         /// Only those to outputs of this board.
@@ -68,7 +78,10 @@ pub(super) enum Command {
 }
 
 pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
-    let is_list = matches!(command, Command::List { .. } | Command::Get { .. } | Command::Wires { .. });
+    let is_list = matches!(
+        command,
+        Command::List { .. } | Command::Get { .. } | Command::Wires { .. } | Command::Automations { .. }
+    );
     match session.style.format {
         Format::Simple => {}
         Format::Json if is_list => {}
@@ -77,14 +90,19 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
     let devices = Devices { session };
     match command {
         Command::List { board } => list::print(&devices.overview().await?, board.as_deref(), session),
-        Command::Wires { board } => wires::print(&devices.overview().await?, board.as_deref(), session),
+        Command::Wires { board } => {
+            automations::print(&devices.overview().await?, board.as_deref(), false, session)
+        }
+        Command::Automations { board } => {
+            automations::print(&devices.overview().await?, board.as_deref(), true, session)
+        }
         Command::Get { device } => get(&device, &devices.overview().await?, session),
         Command::Set { device, value, when_back, duration } => {
             let mut text = input::bare(&value).to_ascii_lowercase();
             if let Some(duration) = duration {
                 text = format!("{text} for {}", input::write_duration(duration));
                 Action::parse(&text)
-                    .map_err(|_| Failure::bad_arguments("--for needs \"on\" or a level such as 40%"))?;
+                    .map_err(|_| Failure::bad_arguments("--for needs on, off or a level such as 40%"))?;
             }
             Output::new().line(devices.order(&device, &text, when_back).await?);
             Ok(())
@@ -103,7 +121,10 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
             Output::new().line(format_args!("no command waits for {device} any more"));
             Ok(())
         }
-        Command::Wire(arguments) => wires::change(arguments, &devices.overview().await?, session).await,
+        Command::Wire(arguments) => automations::wire(arguments, &devices.overview().await?, session).await,
+        Command::Schedule(arguments) => {
+            automations::schedule(arguments, &devices.overview().await?, session).await
+        }
     }
 }
 

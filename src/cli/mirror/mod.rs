@@ -38,6 +38,7 @@ use super::{
 use crate::{
     auth::MIRRORS,
     client::{Client, ClientError, Options},
+    programs::alert::ALERTS,
     rpc::{RangeRequest, ResponseHeader},
     services::TROUBLES,
     types::{Bytes, KeyRange},
@@ -147,7 +148,7 @@ struct Route {
 
 /// Positions and troubles describe the cluster that holds them.
 fn is_copied(key: &[u8]) -> bool {
-    !key.starts_with(MIRRORS.as_bytes()) && !key.starts_with(TROUBLES.as_bytes())
+    ![MIRRORS, TROUBLES, ALERTS].iter().any(|prefix| key.starts_with(prefix.as_bytes()))
 }
 
 fn keys_of(prefix: &[u8]) -> String {

@@ -11,7 +11,7 @@ const SHOWN_CHARS_MAX: usize = 40;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Level(Level),
-    /// Switch on, and switch off again after this time.
+    /// Keep the level for this time. Then the output goes off, unless a threshold or a schedule wants it on.
     Timed(Level, Duration),
     /// Trigger a momentary output.
     Pulse,
@@ -25,11 +25,12 @@ impl Action {
             return if text == "pulse" { Ok(Action::Pulse) } else { parse_level(given).map(Action::Level) };
         };
         let time = input::duration(time, input::SECOND).map_err(|error| truncated(&error, 160))?;
-        let level = if ["pulse", "toggle"].contains(&level) { Level::OFF } else { parse_level(level)? };
         match level {
-            Level::OFF => Err("only \"on\" can have a duration: write for example on for 10min".to_owned()),
+            "pulse" | "toggle" => {
+                Err("only a level can have a duration: write for example on for 10min".into())
+            }
             _ if time.is_zero() => Err("the duration is zero: write for example on for 10min".to_owned()),
-            level => Ok(Action::Timed(level, time)),
+            level => Ok(Action::Timed(parse_level(level)?, time)),
         }
     }
 
@@ -123,11 +124,11 @@ mod tests {
 
     #[test]
     fn actions() {
-        for text in ["on", "40%", "on for 10m", "40% for 1s500ms", "pulse"] {
+        for text in ["on", "40%", "on for 10m", "off for 2h", "40% for 1s500ms", "pulse"] {
             assert_eq!(Action::parse(text).map(|action| action.to_string()).as_deref(), Ok(text));
         }
         assert_eq!(Action::parse(" ON For 10 min\n"), Action::parse("on for 600"));
-        for text in ["off for 5s", "on for 0", "on for ever", "on for", "toggle for 5s"] {
+        for text in ["on for 0", "on for ever", "on for", "toggle for 5s"] {
             assert!(Action::parse(text).is_err_and(|error| error.contains("write")), "{text}");
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! | key | written by |
 //! |---|---|
-//! | `set`, `press`, `label`, `wire/..` | clients |
+//! | `set`, `press`, `label`, `schedule`, `wire/..` | clients |
 //! | all others | the device's board; a wire switches by them, and Home Assistant and the page show them |
 
 use super::{DEVICES, DeviceName, Part};
@@ -23,7 +23,7 @@ pub fn closed_to_delete(range: &KeyRange) -> Option<KeyRange> {
     let is_open = if part.is_single() {
         matches!(
             DeviceName::of_key(&part.key),
-            Some((_, Part::Set | Part::Press | Part::Label | Part::Wire(_)))
+            Some((_, Part::Set | Part::Press | Part::Label | Part::Schedule | Part::Wire(_)))
         )
     } else {
         wires(&part.key).is_some_and(|wires| part.overlap(&wires).as_ref() == Some(&part))

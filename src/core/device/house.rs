@@ -69,6 +69,7 @@ struct Device {
     reason: Revision,
     label: Option<Label>,
     wires: BTreeMap<String, String>,
+    schedule: Option<String>,
 }
 
 impl Board {
@@ -158,6 +159,7 @@ impl House {
             (Part::Set, text) => known.set = text.map(|text| (revision, text.into())),
             (Part::Asked, text) => known.asked = text.map(|text| (revision, text.into())),
             (Part::Label, text) => known.label = text.as_deref().and_then(Label::parse),
+            (Part::Schedule, text) => known.schedule = text.map(String::from),
             (Part::Wire(input), Some(text)) => drop(known.wires.insert(input.to_string(), text.into())),
             (Part::Wire(input), None) => drop(known.wires.remove(&input.to_string())),
             _ => known.reason = revision,
@@ -295,7 +297,8 @@ impl House {
             (state.health, state.reason) = (Health::Away, format!("{} is away", name.board));
         }
         state.label = device.label.clone();
-        state.wires = device.wires.clone();
+        (state.wires, state.schedule) = (device.wires.clone(), device.schedule.clone());
+        state.progress.retain(|_, _| state.health != Health::Away);
         if let Some((level, by)) = device.waiting(listed.is_some() || is_own) {
             let why = match state.health {
                 Health::Away => state.reason.clone(),
@@ -338,6 +341,7 @@ fn of_report(report: &Report) -> State {
         wanted: (!report.wanted.is_empty()).then_some(wanted),
         since: report.since.clone(),
         by: report.by.clone(),
+        progress: report.progress.clone(),
         ..State::of_list(&report.device)
     }
 }
@@ -345,11 +349,21 @@ fn of_report(report: &Report) -> State {
 impl State {
     /// A device of which only the configuration is known.
     pub fn of_list(listed: &Listed) -> State {
-        let Listed { unit, direction, kind, dims, momentary, line } = listed.clone();
+        let Listed { unit, direction, kind, dims, momentary, counter, class, line } = listed.clone();
         // Version 0.1 does not mark sensors. Only sensors have a file or a program in place of a line.
         let input = if kind == "sensor" || line.starts_with('/') { Kind::Sensor } else { Kind::Input };
         let kind = if direction == "output" { Kind::Output } else { input };
-        State { kind, dims, momentary, line, unit, state: UNKNOWN.to_owned(), ..State::default() }
+        State {
+            kind,
+            dims,
+            momentary,
+            counter,
+            class,
+            line,
+            unit,
+            state: UNKNOWN.to_owned(),
+            ..State::default()
+        }
     }
 }
 

@@ -8,13 +8,15 @@
 //! | `devices/kitchen/lamp/asked` | the client that wrote `set`, in the same revision | that client's server |
 //! | `devices/kitchen/lamp/reason` | what switched it last. While this is older than `set`, the command is new | its board |
 //! | `devices/kitchen/lamp/saved` | a [`controller::Saved`] | its board |
-//! | `devices/kitchen/lamp/wire/hall/button` | a [`Wire`] | clients |
+//! | `devices/kitchen/lamp/wire/hall/button` | an [`Automation`]: a wire or a threshold | clients |
+//! | `devices/kitchen/lamp/schedule` | an [`Automation`] | clients |
 //! | `devices/kitchen` | a [`BoardList`] | the board |
 //!
 //! [`controller`] decides what this board's devices do. [`remote`] follows a command for another board. [`House`] combines the keys of all
 //! boards into the [`State`] that the CLI, the web UI and MQTT show.
 
 mod action;
+mod automation;
 mod closed;
 pub mod controller;
 mod house;
@@ -24,12 +26,15 @@ mod overview;
 pub mod remote;
 mod report;
 mod rules;
+mod schedule;
 mod state;
+mod sun;
 pub mod txn;
 mod wire;
 
 pub use self::{
     action::{Action, Bias, parse_level},
+    automation::{Automation, Gate, Progress, Rule, Threshold},
     closed::{closed_to_delete, closed_to_write},
     house::{Changed, House},
     level::Level,
@@ -37,6 +42,8 @@ pub use self::{
     overview::{BoardOverview, Overview},
     report::{Answer, BoardList, Listed, ListedLine, Report, UNKNOWN, direction},
     rules::{Failsafe, Interlock, Rules},
+    schedule::{Calendar, Days, TimeOfDay, Window},
     state::{Health, Kind, Label, State, Wanted},
-    wire::{IfUnknown, Trigger, Wire},
+    sun::{Location, SunEvent},
+    wire::{Gesture, IfUnknown, Trigger, Wire},
 };

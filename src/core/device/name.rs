@@ -30,11 +30,32 @@ pub enum Part {
     Saved,
     /// What people call it.
     Label,
-    /// The wire from this input.
+    Schedule,
+    /// The wire from this input or sensor.
     Wire(DeviceName),
 }
 
-const NAMED_PARTS: [(Part, &str); 7] = [
+impl Part {
+    pub fn is_automation(&self) -> bool {
+        matches!(self, Part::Schedule | Part::Wire(_))
+    }
+
+    pub fn input(&self) -> Option<&DeviceName> {
+        if let Part::Wire(input) = self { Some(input) } else { None }
+    }
+
+    /// The name of an automation in reports and saved states: its input, or `schedule`.
+    pub fn source(&self) -> String {
+        self.input().map_or("schedule".to_owned(), DeviceName::to_string)
+    }
+
+    /// The inverse of [`Part::source`].
+    pub fn of_source(source: &str) -> Part {
+        DeviceName::exact(source).map_or(Part::Schedule, Part::Wire)
+    }
+}
+
+const NAMED_PARTS: [(Part, &str); 8] = [
     (Part::Set, "set"),
     (Part::Asked, "asked"),
     (Part::Press, "press"),
@@ -42,6 +63,7 @@ const NAMED_PARTS: [(Part, &str); 7] = [
     (Part::Info, "info"),
     (Part::Saved, "saved"),
     (Part::Label, "label"),
+    (Part::Schedule, "schedule"),
 ];
 
 impl DeviceName {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{House, ListedLine, State};
+use super::{Automation, BoardList, DeviceName, Gesture, House, Kind, ListedLine, Part, Rule, State, Window};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
@@ -26,14 +26,91 @@ pub struct BoardOverview {
     pub lines: Vec<ListedLine>,
     /// See `BoardList::PROTOCOL`.
     pub protocol: u64,
+    /// The board has the setting `location`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub located: bool,
+    /// The sensors that its kernel has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sensors: Vec<String>,
+}
+
+impl Overview {
+    /// Checks that the devices of an automation exist and fit it, and that their boards can run it.
+    pub fn check(&self, output: &DeviceName, part: &Part, automation: &Automation) -> Result<(), String> {
+        let state = |name: &DeviceName| self.devices.get(&name.to_string());
+        let kind = |name| state(name).map(|state| state.kind);
+        let is_threshold = matches!(automation.rule, Rule::Threshold(_));
+        if let Some(input) = part.input() {
+            match (kind(input), kind(output)) {
+                (Some(Kind::Output), Some(Kind::Input | Kind::Sensor)) => Err(format!(
+                    "{input} is an output and {output} an input: the input comes first, as in `solder gpio wire {output} {input}`"
+                )),
+                (Some(Kind::Output), _) => Err(format!("{input} is an output, so it cannot switch anything")),
+                (Some(Kind::Sensor), _) if !is_threshold => Err(format!(
+                    "{input} is a sensor, so it needs a threshold: add for example --below 20 --until 21"
+                )),
+                (Some(Kind::Input), _) if is_threshold => {
+                    Err(format!("{input} is on or off, so it cannot have a threshold"))
+                }
+                (None, _) => Err(format!(
+                    "{input} is a free line: `solder gpio set {input} input` makes an input of it"
+                )),
+                _ => Ok(()),
+            }?;
+        }
+        match (kind(output), automation.gate.as_ref().map(|gate| &gate.device)) {
+            (None, _) => {
+                Err(format!("{output} is a free line: `solder gpio set {output} off` makes an output of it"))
+            }
+            (Some(Kind::Input | Kind::Sensor), _) => {
+                Err(format!("{output} is no output, so it cannot be switched"))
+            }
+            (_, Some(gate)) if gate == output || matches!(kind(gate), None | Some(Kind::Sensor)) => {
+                Err(format!("--while needs an input or another output, and {gate} is neither"))
+            }
+            _ => self.check_boards(output, part, automation),
+        }
+    }
+
+    fn check_boards(&self, output: &DeviceName, part: &Part, automation: &Automation) -> Result<(), String> {
+        let board = |device: &DeviceName| self.boards.get(&device.board);
+        let require = |device: &DeviceName, protocol, feature| {
+            let older = format!(
+                "{} or this server runs an older version of Solder, which has no {feature}. Upgrade it first",
+                device.board
+            );
+            if board(device).is_some_and(|board| board.protocol >= protocol) { Ok(()) } else { Err(older) }
+        };
+        match (&automation.rule, part.input()) {
+            (Rule::Wire(wire), Some(input)) if wire.gesture != Gesture::Press => {
+                require(output, 2, "--on")?;
+                wire.gesture.slot().map_or(Ok(()), |_| require(input, 2, "--on"))
+            }
+            (Rule::Wire(_), _) if automation.is_paused => require(output, 2, "--pause"),
+            (Rule::Wire(wire), _) => wire.if_unknown.map_or(Ok(()), |_| require(output, 1, "--if-unknown")),
+            (Rule::Threshold(_), _) => require(output, 2, "thresholds"),
+            (Rule::Schedule(windows), _) => {
+                require(output, 2, "schedules")?;
+                if windows.iter().any(Window::needs_location)
+                    && board(output).is_some_and(|board| !board.located)
+                {
+                    return Err(format!(
+                        "{} needs its location for sunrise and sunset. Add for example location = \"52.52, 13.40\" to its config file, and restart it",
+                        output.board
+                    ));
+                }
+                Ok(())
+            }
+        }
+    }
 }
 
 impl House {
     pub fn overview(&self) -> Overview {
         let devices = self.devices().map(|(name, state)| (name.to_string(), state)).collect();
-        let board = |(name, list): (&str, Option<&super::BoardList>)| {
-            let list = list.cloned().unwrap_or_default();
-            (name.to_owned(), BoardOverview { host: list.host, lines: list.lines, protocol: list.protocol })
+        let board = |(name, list): (&str, Option<&BoardList>)| {
+            let BoardList { host, lines, protocol, located, sensors, .. } = list.cloned().unwrap_or_default();
+            (name.to_owned(), BoardOverview { host, lines, protocol, located, sensors })
         };
         Overview { devices, boards: self.boards().map(board).collect(), notes: Vec::new() }
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::DEVICES;
+use super::{DEVICES, Progress};
 use crate::types::Bytes;
 
 /// In place of a state that the board does not know.
@@ -26,6 +26,12 @@ pub struct Report {
     /// New: counts the reports whose presses were old when they were published. Wires do not act on such presses.
     #[serde(skip_serializing_if = "is_zero")]
     pub late: u64,
+    /// New: how many short, long and double presses there were. They are counted only while a wire uses one of them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub gestures: [u64; 3],
+    /// New: the thresholds and the schedule of an output, by `Part::source`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub progress: BTreeMap<String, Progress>,
     pub changes: u64,
     /// The newest revision of `set` that was taken into account.
     #[serde(skip_serializing_if = "is_zero")]
@@ -113,11 +119,18 @@ pub struct BoardList {
     /// New: [`BoardList::PROTOCOL`] of the board's version.
     #[serde(skip_serializing_if = "is_zero")]
     pub protocol: u64,
+    /// New: the board has the setting `location`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub located: bool,
+    /// New: the sensors that the kernel had when Solder started.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sensors: Vec<String>,
 }
 
 impl BoardList {
     /// 1: the board claims and answers commands, and supports timed commands, pulses and `if-unknown`.
-    pub const PROTOCOL: u64 = 1;
+    /// 2: it supports thresholds, schedules, gestures and pausing.
+    pub const PROTOCOL: u64 = 2;
 
     pub fn parse(value: &[u8]) -> Option<BoardList> {
         serde_json::from_slice(value).ok()
@@ -177,6 +190,12 @@ pub struct Listed {
     /// New: it is an output that only pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub momentary: bool,
+    /// New: it is a sensor that counts pulses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub counter: bool,
+    /// New: what the device is in Home Assistant, such as `light` or `door`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub class: String,
     /// Empty in a report: there is no such device, and `error` says why.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub line: String,
@@ -187,6 +206,6 @@ pub fn direction(is_output: bool) -> String {
     if is_output { "output" } else { "input" }.to_owned()
 }
 
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+pub(super) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Level, report::UNKNOWN};
+use super::{Level, Progress, report::UNKNOWN};
 
 /// Longer texts fit on no screen. They are truncated when they are read, and stay whole in the key.
 const LABEL_CHARS_MAX: usize = 80;
@@ -22,6 +22,12 @@ pub struct State {
     /// It changes so often that its reports or its wires are delayed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub throttled: bool,
+    /// It is a sensor that counts pulses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub counter: bool,
+    /// What the device is in Home Assistant, such as `light` or `door`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub class: String,
     pub line: String,
     /// What the hardware has: `on`, `off`, `40%`, a sensor's number, or `unknown`. Of a board that is away: what it had last, if this
     /// server has seen that.
@@ -47,6 +53,11 @@ pub struct State {
     /// The inputs that switch it, each with what it does.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub wires: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
+    /// What its thresholds and its schedule are doing, by `Part::source`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub progress: BTreeMap<String, Progress>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]

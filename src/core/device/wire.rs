@@ -8,6 +8,8 @@ use crate::input;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wire {
     pub trigger: Trigger,
+    /// What counts as a press for a toggle wire.
+    pub gesture: Gesture,
     /// An input that is off counts as pressed.
     pub inverts: bool,
     /// After it has acted, the wire ignores the input for this time.
@@ -25,6 +27,40 @@ pub enum Trigger {
     Toggle,
     /// The output is on during a press, and for this time after it.
     Hold(Duration),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Gesture {
+    #[default]
+    Press,
+    /// Both edges, as for a rocker switch.
+    Change,
+    /// A press that is neither long nor part of a double press.
+    Short,
+    Long,
+    Double,
+}
+
+const GESTURES: [(&str, Gesture); 5] = [
+    ("press", Gesture::Press),
+    ("change", Gesture::Change),
+    ("short-press", Gesture::Short),
+    ("long-press", Gesture::Long),
+    ("double-press", Gesture::Double),
+];
+
+impl Gesture {
+    pub fn parse(given: &str) -> Result<Gesture, String> {
+        let text = input::bare(given).to_ascii_lowercase().replace([' ', '_'], "-");
+        let found = GESTURES.iter().find(|(name, _)| *name == text).map(|(_, gesture)| *gesture);
+        let names = || GESTURES.map(|(name, _)| name).join(", ");
+        found.ok_or_else(|| format!("a wire cannot act on {:?}: write one of {}", shown(given), names()))
+    }
+
+    /// Its index in `Report::gestures`, if the input's board has to time it.
+    pub(super) fn slot(self) -> Option<usize> {
+        [Gesture::Short, Gesture::Long, Gesture::Double].iter().position(|timed| *timed == self)
+    }
 }
 
 /// What a wire does while its input has failed or is offline.
@@ -46,8 +82,14 @@ impl IfUnknown {
     }
 }
 
+impl fmt::Display for IfUnknown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_ascii_lowercase())
+    }
+}
+
 impl Wire {
-    /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `invert`, `debounce 20ms` and `if-unknown off`.
+    /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `on long-press`, `invert`, `debounce 20ms` and `if-unknown off`.
     pub fn parse(given: &str) -> Result<Wire, String> {
         let text = input::bare(given).to_ascii_lowercase();
         let mut wire = Wire::default();
@@ -61,6 +103,7 @@ impl Wire {
                 "follow" => wire.trigger = Trigger::Follow,
                 "toggle" => wire.trigger = Trigger::Toggle,
                 "hold" => wire.trigger = Trigger::Hold(time()?),
+                "on" => wire.gesture = Gesture::parse(words.next().unwrap_or_default())?,
                 "invert" => wire.inverts = true,
                 "debounce" => wire.debounce = time()?,
                 "if-unknown" => wire.if_unknown = Some(IfUnknown::parse(words.next().unwrap_or_default())?),
@@ -75,6 +118,12 @@ impl Wire {
         if wire.trigger == Trigger::Toggle && wire.if_unknown.is_some() {
             return Err("a toggle wire acts only on presses: write it without if-unknown".to_owned());
         }
+        if wire.gesture != Gesture::Press && (wire.trigger != Trigger::Toggle || wire.inverts) {
+            return Err(
+                "only a toggle wire without invert can have `on`: write for example toggle on long-press"
+                    .into(),
+            );
+        }
         Ok(wire)
     }
 }
@@ -86,18 +135,16 @@ impl fmt::Display for Wire {
             Trigger::Toggle => f.write_str("toggle")?,
             Trigger::Hold(time) => write!(f, "hold {}", input::write_duration(time))?,
         }
+        if let Some((name, _)) = GESTURES[1..].iter().find(|(_, gesture)| *gesture == self.gesture) {
+            write!(f, " on {name}")?;
+        }
         if self.inverts {
             f.write_str(" invert")?;
         }
         if !self.debounce.is_zero() {
             write!(f, " debounce {}", input::write_duration(self.debounce))?;
         }
-        f.write_str(match self.if_unknown {
-            None => "",
-            Some(IfUnknown::Off) => " if-unknown off",
-            Some(IfUnknown::On) => " if-unknown on",
-            Some(IfUnknown::Hold) => " if-unknown hold",
-        })
+        self.if_unknown.map_or(Ok(()), |level| write!(f, " if-unknown {level}"))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The lines of a board, real or simulated.
 
 mod kernel;
+mod named;
 mod names;
 mod sensor;
 mod simulated;
@@ -15,6 +16,7 @@ use std::{
 use super::settings::{Chips, Device, Kind};
 use crate::device::{Level, ListedLine};
 
+pub use self::named::{sensor_names, unit_of_sensor};
 use self::simulated::{Dimmer, Simulated};
 use self::sysfs::{Channel, Led};
 
@@ -72,6 +74,7 @@ impl Hardware {
     /// Looks for the line, LED or PWM channel of a device without taking it, and returns where it is. Errors: a sentence.
     pub(super) fn find(&self, device: &Device) -> Result<Option<String>, String> {
         match (&device.kind, self) {
+            (Kind::Sensor(_), _) => sensor::named_channel(Path::new(&device.line)).map(|_| None),
             (Kind::Led(_) | Kind::Pwm(_), Hardware::Simulated(_)) => Ok(None),
             (Kind::Led(name), _) => sysfs::led(Path::new(SYS), name).map(|_| None),
             (Kind::Pwm(pwm), _) => sysfs::has_channel(Path::new(SYS), pwm).map(|()| None),
@@ -90,7 +93,7 @@ impl Hardware {
         Ok(match (&device.kind, self) {
             (Kind::Led(_) | Kind::Pwm(_), Hardware::Simulated(_)) => Box::new(Dimmer),
             (Kind::Led(name), _) => Box::new(Led::open(Path::new(SYS), name, level)?),
-            (Kind::Pwm(pwm), _) => Box::new(Channel::open(Path::new(SYS), pwm, level)?),
+            (Kind::Pwm(pwm), _) => Box::new(Channel::open(Path::new(SYS), pwm, device.is_active_low, level)?),
             (_, Hardware::Kernel) => Box::new(kernel::output(name, device, level)?),
             (_, Hardware::Simulated(simulated)) => Box::new(simulated.output(name, device, level)?),
         })

@@ -19,6 +19,10 @@ use std::{
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use super::{
+    SYS,
+    named::{self, Channel},
+};
 use crate::devices::settings::{FILE_TIME_LIMIT, Source};
 use crate::{input, programs::Place};
 
@@ -44,22 +48,39 @@ const GROUNDED: &str = "has only zeros: the data line of the 1-Wire bus is conne
 const RESET: &str = "says 85 °C, as a 1-Wire thermometer does that has just lost its power: check its supply";
 
 impl Source {
-    /// Returns the number before scaling. `last` is the previous one.
+    /// Returns the number as it was read, and the value with the kernel's scale. `last` is the previous number.
     pub(in crate::devices) async fn read(
         self,
         place: Place,
         name: String,
         last: Option<f64>,
-    ) -> Result<f64, String> {
+    ) -> Result<(f64, f64), String> {
         match self {
             // A sensor on a slow bus takes up to a second, and one on a broken bus may never return.
-            Source::File(file) => smol::unblock(move || measure(&file, last)).await,
+            Source::File(file) => {
+                smol::unblock(move || {
+                    let Some(channel) = named_channel(&file)? else {
+                        return measure(&file, last).map(|number| (number, number));
+                    };
+                    measure(&channel.file, last)
+                        .map(|number| (number, (number + channel.offset) * channel.scale))
+                })
+                .await
+            }
             Source::Program(program) => match &*place.run(name, program, None).await? {
                 "" => Err("its program has printed nothing".to_owned()),
-                text => number_in(text).map_err(|error| format!("its program has printed {error}")),
+                text => number_in(text)
+                    .map(|number| (number, number))
+                    .map_err(|error| format!("its program has printed {error}")),
             },
         }
     }
+}
+
+/// A relative path that does not exist is the name of a sensor. It is looked up for each read, because a driver may be loaded later.
+pub(super) fn named_channel(file: &Path) -> Result<Option<Channel>, String> {
+    let is_name = file.is_relative() && !file.exists();
+    is_name.then(|| named::find(Path::new(SYS), &file.to_string_lossy())).transpose()
 }
 
 fn measure(file: &Path, last: Option<f64>) -> Result<f64, String> {
@@ -112,7 +133,11 @@ fn read(file: &Path) -> io::Result<String> {
 /// The files of a 1-Wire device, also those below `hwmon`, are in a folder such as `28-0316a2790dd1`, to which links lead.
 fn is_thermometer(file: &Path) -> bool {
     let path = file.canonicalize().unwrap_or_else(|_| file.to_owned());
-    path.iter().filter_map(|part| part.to_str()?.split_once('-')).any(|(family, id)| {
+    path.iter().any(|part| is_thermometer_id(&part.to_string_lossy()))
+}
+
+pub(super) fn is_thermometer_id(name: &str) -> bool {
+    name.split_once('-').is_some_and(|(family, id)| {
         let is_id = id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         is_id && FAMILIES.contains(&&*family.to_ascii_lowercase())
     })
@@ -282,7 +307,7 @@ mod tests {
             let program = crate::programs::Program { words, time_limit: std::time::Duration::from_secs(60) };
             smol::block_on(Source::Program(program).read(Place::default(), "a".to_owned(), None))
         };
-        assert_eq!(run("echo 21,5 °C"), Ok(21.5));
+        assert_eq!(run("echo 21,5 °C"), Ok((21.5, 21.5)));
         assert!(run("echo nan").is_err_and(|error| error.contains("printed \"nan\", which is no")));
         assert!(run("true").is_err_and(|error| error.contains("printed nothing")));
     }

@@ -55,10 +55,11 @@ impl OutputLine for Led {
 pub(super) struct Channel {
     folder: PathBuf,
     pwm: Pwm,
+    is_active_low: bool,
 }
 
 impl Channel {
-    pub(super) fn open(sys: &Path, pwm: &Pwm, level: Level) -> Result<Channel, String> {
+    pub(super) fn open(sys: &Path, pwm: &Pwm, is_active_low: bool, level: Level) -> Result<Channel, String> {
         let chip = chip(sys, &pwm.chip)?;
         let folder = chip.join(format!("pwm{}", pwm.channel));
         if !folder.is_dir() {
@@ -71,7 +72,7 @@ impl Channel {
             write(&folder.join("duty_cycle"), "0")?;
             write(&period, &length)?;
         }
-        let mut channel = Channel { folder, pwm: pwm.clone() };
+        let mut channel = Channel { folder, pwm: pwm.clone(), is_active_low };
         channel.set(level).map_err(|error| denied(&channel.folder, &error))?;
         write(&channel.folder.join("enable"), "1")?;
         Ok(channel)
@@ -80,7 +81,10 @@ impl Channel {
 
 impl OutputLine for Channel {
     fn set(&mut self, level: Level) -> io::Result<()> {
-        fs::write(self.folder.join("duty_cycle"), self.pwm.pulse(level).as_nanos().to_string())
+        // Not every chip supports the attribute `polarity`.
+        let pulse = self.pwm.pulse(level);
+        let high = if self.is_active_low { self.pwm.period.saturating_sub(pulse) } else { pulse };
+        fs::write(self.folder.join("duty_cycle"), high.as_nanos().to_string())
     }
 
     fn has_levels(&self) -> bool {
@@ -202,7 +206,7 @@ mod tests {
         };
         let ms = Duration::from_millis;
         let pwm = Pwm { chip: "pwmchip0".into(), channel: 1, period: ms(20), pulses: None };
-        let mut lamp = Channel::open(dir.path(), &pwm, Level::OFF).expect("it is there");
+        let mut lamp = Channel::open(dir.path(), &pwm, false, Level::OFF).expect("it is there");
         assert_eq!(
             (is("period"), is("duty_cycle"), is("enable")),
             ("20000000".into(), "0".into(), "1".into())
@@ -211,17 +215,21 @@ mod tests {
         assert_eq!(is("duty_cycle"), "5000000");
         // A program has set another frequency.
         let faster = Pwm { period: ms(4), ..pwm.clone() };
-        Channel::open(dir.path(), &faster, Level::millionths(250_000)).expect("it is there");
+        Channel::open(dir.path(), &faster, false, Level::millionths(250_000)).expect("it is there");
         assert_eq!((is("period"), is("duty_cycle")), ("4000000".into(), "1000000".into()));
         let mut servo =
-            Channel::open(dir.path(), &Pwm { pulses: Some((ms(1), ms(2))), ..pwm.clone() }, Level::ON)
+            Channel::open(dir.path(), &Pwm { pulses: Some((ms(1), ms(2))), ..pwm.clone() }, false, Level::ON)
                 .expect("there");
         assert_eq!(is("duty_cycle"), "2000000");
         servo.set(Level::millionths(500_000)).expect("room");
         assert_eq!(is("duty_cycle"), "1500000");
         servo.set(Level::OFF).expect("room");
         assert_eq!(is("duty_cycle"), "0");
-        let missing = Channel::open(dir.path(), &Pwm { chip: "pwmchip1".into(), ..pwm }, Level::OFF);
+        let mut inverted = Channel::open(dir.path(), &pwm, true, Level::OFF).expect("there");
+        assert_eq!(is("duty_cycle"), "20000000");
+        inverted.set(Level::millionths(250_000)).expect("room");
+        assert_eq!(is("duty_cycle"), "15000000");
+        let missing = Channel::open(dir.path(), &Pwm { chip: "pwmchip1".into(), ..pwm }, false, Level::OFF);
         assert!(missing.map(drop).is_err_and(|error| error.contains("this board has pwmchip0")));
     }
 

@@ -348,6 +348,8 @@ const KEYS_OF_DEVICES: &[(&str, &str, &str)] = &[
     ("PUT", "kitchen/button/press", "FKD"),
     ("PUT", "hall/lamp/set", "FD"),
     ("PUT", "kitchen/lamp/label", "FKD"),
+    ("PUT", "kitchen/lamp/schedule", "FKD"),
+    ("PUT", "hall/lamp/schedule", "FD"),
     // Wires show their input, so that has to be readable.
     ("PUT", "kitchen/lamp/wire/kitchen/button", "FKD"),
     ("PUT", "kitchen/lamp/wire/hall/motion", "FD"),
@@ -394,7 +396,18 @@ fn rows_of_devices() -> Vec<(&'static str, String, String, &'static str)> {
     };
     let calls = CALLS_OF_DEVICES.iter();
     let calls = calls.map(|(path, text, may)| ("POST", (*path).to_owned(), body(text), *may));
-    calls.chain(keys).collect()
+    // The output also shows what the device of `while` does, so that has to be readable.
+    let gated = [("schedule", "1 to 2"), ("wire/kitchen/temp", "below 1 until 2")].into_iter().flat_map(
+        |(key, rule)| {
+            [("kitchen/door", "FKD"), ("hall/door", "FD")].into_iter().flat_map(move |(gate, may)| {
+                let (key, value) = (format!("devices/kitchen/lamp/{key}"), format!("{rule} while {gate} on"));
+                let put = json!({"key": STANDARD.encode(&key), "value": STANDARD.encode(&value)});
+                let txn = json!({"success": [{"request_put": put}]}).to_string();
+                [("PUT", format!("/kv/{key}"), value, may), ("POST", "/v3/kv/txn".to_owned(), txn, may)]
+            })
+        },
+    );
+    calls.chain(gated).chain(keys).collect()
 }
 
 /// A server where a sensor of the kitchen has said something, with a lease as boards have them.
@@ -464,7 +477,12 @@ fn only_boards_write_what_boards_say() {
 #[test]
 fn the_end_of_an_access_names_its_wires() {
     let server = with_devices();
-    for wire in ["kitchen/lock/wire/hall/motion", "kitchen/lamp/wire/kitchen/button", "hall/lamp/wire/a/b"] {
+    for wire in [
+        "kitchen/lock/wire/hall/motion",
+        "kitchen/lamp/wire/kitchen/button",
+        "hall/lamp/wire/a/b",
+        "kitchen/lock/schedule",
+    ] {
         assert_eq!(server.send("PUT", &format!("/kv/devices/{wire}"), &[], b"follow").status, 200);
     }
     let end = |request: Value, prefix: &str| {
@@ -474,12 +492,13 @@ fn the_end_of_an_access_names_its_wires() {
     };
     let ends = json!([
         {"input": "kitchen/button", "output": "kitchen/lamp"},
+        {"input": "schedule", "output": "kitchen/lock"},
         {"input": "hall/motion", "output": "kitchen/lock"},
     ]);
     let (status, told) = end(json!({"name": "guest"}), "devices/kitchen/");
     assert_eq!((status, &told["wires"]), (200, &ends));
     let wires = || server.send("GET", "/kv/devices/?prefix", &[], b"").text().matches("follow").count();
-    assert_eq!(wires(), 3);
+    assert_eq!(wires(), 4);
     assert_eq!(end(json!({"name": "guest"}), "hall/").1.get("wires"), None);
     assert_eq!(end(json!({"name": "guest", "wires": true}), "devices/kitchen/").1["wires"], ends);
     assert_eq!(wires(), 1);

@@ -150,6 +150,7 @@ impl Board {
             interval: SENSOR_INTERVAL,
             time_limit: s(5),
             change: 0.0,
+            retries: 0,
             is_program: false,
         };
         let output =
@@ -157,11 +158,7 @@ impl Board {
         let roles = (self.outputs.iter().map(|(name, one)| (name, output(one))))
             .chain(self.inputs.keys().map(|name| (name, Role::Input(Bias::AsIs))))
             .chain(self.sensors.keys().map(|name| (name, Role::Sensor(sensor.clone()))));
-        roles
-            .map(|(name, role)| {
-                (name.to_string(), Spec { line: name.to_string(), role, levels: Levels::Dimmable })
-            })
-            .collect()
+        roles.map(|(name, role)| (name.to_string(), Spec::new(name, role, Levels::Dimmable))).collect()
     }
 }
 

@@ -9,12 +9,16 @@
 //! The simulation checks the calls to the drivers and the level of the hardware, not what the controller reports. `checks` lists
 //! the invariants.
 
+mod automations;
 mod board;
 mod checks;
 mod clients;
+mod pair;
 mod scenarios;
+mod schedules;
 mod store;
 mod world;
+mod year;
 
 use std::{
     env,

@@ -49,7 +49,7 @@ impl Hall {
     }
 
     fn add(&mut self, name: &str, role: Role) {
-        self.devices.insert(name.to_owned(), Spec { line: name.to_uppercase(), role, levels: Levels::OnOff });
+        self.devices.insert(name.to_owned(), Spec::new(&name.to_uppercase(), role, Levels::OnOff));
     }
 
     fn start(&mut self, local: SavedOutputs) {
@@ -461,6 +461,7 @@ fn a_sensor_publishes_changes_and_the_first_value_after_an_error() {
             interval: s(10),
             time_limit: s(1),
             change: 0.1,
+            retries: 0,
             is_program: false,
         }),
     );

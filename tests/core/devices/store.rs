@@ -124,6 +124,11 @@ impl Store {
         self.commit(expired.map(|row| (row.key.clone(), None)).collect());
     }
 
+    pub(super) fn expire_lease(&mut self, lease: LeaseId) {
+        self.leases.remove(&lease);
+        self.expire_leases(Duration::ZERO);
+    }
+
     /// A new leader gives every lease its whole TTL again.
     pub(super) fn restart_leases(&mut self, now: Duration) {
         self.leases.values_mut().for_each(|(ttl, expiry)| *expiry = now + *ttl);

@@ -333,6 +333,10 @@ impl Link {
             .filter(|_| input == "float");
         let inverts = input == "float" && rng.u8(..4) == 0;
         let debounce = if input == "float" && rng.u8(..4) == 0 { ms(300) } else { Duration::ZERO };
-        Link { from: rng.usize(..boards), input, wire: Wire { trigger, inverts, debounce, if_unknown } }
+        Link {
+            from: rng.usize(..boards),
+            input,
+            wire: Wire { trigger, inverts, debounce, if_unknown, ..Wire::default() },
+        }
     }
 }

@@ -1,6 +1,7 @@
 // Home: favourites as large tiles, and the rooms with all that is in them.
 
 import { addBoard, addPhone } from "./access.js";
+import { automationList } from "./automations.js";
 import { arrange, byText, copied, icon, keeper, lead, make, openWindow, sentence, tellDone, there } from "./dom.js";
 import { lookOf, now, row, said, tile } from "./device.js";
 import { allBoards, house } from "./house.js";
@@ -73,14 +74,17 @@ let shown = null;
 /** What is known of a device: its control, what switches it, and its past. */
 function details(device) {
   const [keep, control] = [keeper(), make("div", { hidden: device.kind === "sensor" })];
-  const wires = Object.entries(device.wires).map(([input, does]) => `${input} (${does})`);
-  const facts = there([device.line && `at ${device.line}`, wires.length && `switched by ${wires.join(", ")}`]).join(", ");
+  const automations = make("div");
+  const facts = device.line && `at ${device.line}`;
   const change = !hello.limits.readOnly && make("button", { onclick: () => (window.close(), edit(device)) }, "Name and room");
-  const window = openWindow(device.name, `${device.room} · ${device.id}`, make("div", { class: "details" }, control, pastOf(device)));
+  const window = openWindow(device.name, `${device.room} · ${device.id}`, make("div", { class: "details" }, control, automations, pastOf(device)));
   window.firstChild.append(...there([facts && make("p", { class: "about" }, capital(facts)), change && make("p", { class: "buttons" }, change)]));
   const draw = () => {
     const known = house.devices.get(device.id);
-    if (known) arrange(control, there([keep("now", said(known), () => now(known) || make("div"))]));
+    if (!known) return;
+    arrange(control, there([keep("now", said(known), () => now(known) || make("div"))]));
+    arrange(automations, [keep("automations", [known.wires, known.schedule, known.progress, new Date().toDateString()], () => automationList(known))]);
+    automations.hidden = automations.firstChild.hidden;
   };
   draw();
   shown = { window, draw };

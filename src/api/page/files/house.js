@@ -156,6 +156,7 @@ export function cause(by, board) {
   if (rest("access ")) return `by ${rest("access ")}`;
   if (rest("user ")) return `by ${rest("user ")}`;
   if (rest("wire from ")) return `by ${nameOf(rest("wire from "))}`;
+  if (rest("threshold on ")) return `by ${nameOf(rest("threshold on "))}`;
   if (rest("interlock with ")) return `because ${nameOf(rest("interlock with "))} came on`;
   if (by === "rule longest-on") return "after its longest time on";
   if (by === "rule failsafe") return `because ${board} was cut off`;

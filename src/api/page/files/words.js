@@ -20,11 +20,12 @@ export const dayStart = (at) => new Date(at.getFullYear(), at.getMonth(), at.get
 
 const daysAgo = (at) => Math.round((dayStart(new Date()) - dayStart(at)) / 86400000);
 
-/** `Today`, `Yesterday`, `Sunday`, `9 November`. The clock of this device may be behind that of the board. */
+/** `Today`, `Yesterday`, `Tomorrow`, `Sunday`, `9 November`. The clock of this device may be behind that of the board. */
 export function dayOf(at) {
   const days = daysAgo(at);
   if (days === 0 || days === 1) return days ? "Yesterday" : "Today";
-  if (days > 1 && days < 7) return weekday.format(at);
+  if (days === -1) return "Tomorrow";
+  if (Math.abs(days) < 7) return weekday.format(at);
   return (at.getFullYear() === new Date().getFullYear() ? date : year).format(at);
 }
 

@@ -3,14 +3,16 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
+    automation::Reading,
     driver::LINE_RETRY,
+    input::{Counter, CounterSpec, Gestures},
     output::{Cause, Output, PULSING, REPLACED},
     publish::Clock,
     saved::Saved,
     sensor::{Sensor, SensorSpec},
 };
 use crate::{
-    device::{Action, Answer, Bias, DeviceName, Level, Listed, Report, Rules, UNKNOWN, direction},
+    device::{Action, Answer, Bias, DeviceName, Level, Listed, Progress, Report, Rules, UNKNOWN, direction},
     types::{Backoff, Bugs, Bytes, Revision},
 };
 
@@ -20,12 +22,23 @@ const ANSWERS_MAX: usize = 64;
 /// How long the first report of an output waits for its program, instead of calling the state unknown.
 const FIRST_RUN_WAIT: Duration = Duration::from_secs(15);
 
+/// How long the first report of a sensor waits for its value. Otherwise each restart would look like a failure to the thresholds of other boards.
+const FIRST_READ_WAIT: Duration = Duration::from_secs(3);
+
 /// What the controller needs to know about a device.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Spec {
     pub line: String,
     pub role: Role,
     pub levels: Levels,
+    /// See `Listed::class`.
+    pub class: String,
+}
+
+impl Spec {
+    pub fn new(line: &str, role: Role, levels: Levels) -> Spec {
+        Spec { line: line.to_owned(), role, levels, class: String::new() }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -35,6 +48,8 @@ pub enum Role {
     /// An output that a program switches.
     Program(Rules),
     Sensor(SensorSpec),
+    /// An input whose pulses are counted.
+    Counter(CounterSpec),
     /// A name that a client has used, although there is no such device. Its report holds the error.
     Missing,
 }
@@ -68,6 +83,7 @@ pub(super) struct Device {
     pub(super) backoff: Backoff,
     pub(super) output: Option<Output>,
     pub(super) sensor: Option<Sensor>,
+    pub(super) counter: Option<Counter>,
     pub(super) mailbox: Mailbox,
     pub(super) outbox: Outbox,
     /// What must survive a restart.
@@ -85,6 +101,8 @@ pub(super) struct Status {
     pub(super) since: Duration,
     by: String,
     pub(super) presses: u64,
+    pub(super) gestures: [u64; 3],
+    pub(super) progress: BTreeMap<String, Progress>,
     pub(super) changes: u64,
     /// Why the hardware cannot be used.
     pub(super) fault: Option<String>,
@@ -101,6 +119,7 @@ pub(super) struct Status {
 #[derive(Default)]
 pub(super) struct Input {
     pub(super) open_at: Option<Duration>,
+    pub(super) gestures: Gestures,
     /// The time of the oldest edge that the cluster does not have.
     pub(super) unpublished_since: Option<Duration>,
     /// See `Report::late`.
@@ -148,7 +167,8 @@ pub(super) struct Outbox {
 
 impl Device {
     pub(super) fn new(now: Duration, name: DeviceName, spec: Spec, has_synced: bool, bugs: Bugs) -> Device {
-        let (mut output, mut sensor, mut open_at, mut quiet_until) = (None, None, None, now);
+        let (mut output, mut sensor, mut counter, mut open_at, mut quiet_until) =
+            (None, None, None, None, now);
         match &spec.role {
             Role::Input(_) => open_at = Some(now),
             Role::Output(rules) => output = Some(Output::new(now, rules.clone(), false, has_synced, bugs)),
@@ -156,7 +176,10 @@ impl Device {
                 output = Some(Output::new(now, rules.clone(), true, has_synced, bugs));
                 quiet_until += FIRST_RUN_WAIT * u32::from(rules.runs_at_startup);
             }
-            Role::Sensor(spec) => sensor = Some(Sensor::new(now, spec.clone())),
+            Role::Sensor(spec) => {
+                (sensor, quiet_until) = (Some(Sensor::new(now, spec.clone())), now + FIRST_READ_WAIT)
+            }
+            Role::Counter(spec) => (counter, open_at) = (Some(Counter::new(spec.clone())), Some(now)),
             Role::Missing => {}
         }
         Device {
@@ -167,6 +190,7 @@ impl Device {
             backoff: LINE_RETRY,
             output,
             sensor,
+            counter,
             mailbox: Mailbox::default(),
             outbox: Outbox { due: Some(Urgency::Immediate), quiet_until, ..Outbox::default() },
             saved: Saved::default(),
@@ -190,6 +214,18 @@ impl Device {
 
     pub(super) fn exists(&self) -> bool {
         self.spec.role != Role::Missing
+    }
+
+    /// Tells whether it has a state that must survive a restart.
+    pub(super) fn is_persistent(&self) -> bool {
+        self.output.is_some() || self.counter.is_some()
+    }
+
+    /// `None`: the hardware has not responded yet.
+    pub(super) fn reading(&self) -> Option<Reading> {
+        let level = || self.status.level.map(|level| Reading::Level(level.is_on()));
+        let failed = (self.status.fault.is_some() || !self.exists()).then_some(Reading::Unknown);
+        self.status.measurement.as_deref().map(Reading::parse).or_else(level).or(failed)
     }
 
     pub(super) fn changed(&mut self, urgency: Urgency) {
@@ -244,12 +280,24 @@ impl Device {
 
     pub(super) fn listed(&self) -> Listed {
         let (kind, unit) = match &self.spec.role {
-            Role::Sensor(sensor) => ("sensor".to_owned(), sensor.unit.clone()),
+            Role::Sensor(SensorSpec { unit, .. }) | Role::Counter(CounterSpec { unit, .. }) => {
+                ("sensor".to_owned(), unit.clone())
+            }
             _ => Default::default(),
         };
         let (line, dims) = (self.spec.line.clone(), self.spec.levels == Levels::Dimmable);
         let momentary = self.output.as_ref().is_some_and(|output| output.rules.pulse.is_some());
-        Listed { line, direction: direction(self.output.is_some()), kind, unit, dims, momentary }
+        let (counter, class) = (self.counter.is_some(), self.spec.class.clone());
+        Listed {
+            line,
+            direction: direction(self.output.is_some()),
+            kind,
+            unit,
+            dims,
+            momentary,
+            counter,
+            class,
+        }
     }
 
     pub(super) fn report(&self, now: Duration, clock: Clock) -> Report {
@@ -261,6 +309,8 @@ impl Device {
             device: self.listed(),
             presses: status.presses,
             late: self.input.late_reports,
+            gestures: status.gestures,
+            progress: status.progress.clone(),
             changes: status.changes,
             set: self.mailbox.answered.0.unsigned_abs(),
             answers: self.mailbox.answers.clone(),

@@ -37,6 +37,12 @@ impl Driver {
         self.confirmed == Some(level) && self.is_certain && self.running.is_none()
     }
 
+    /// Tells whether the hardware is on or about to be, and since when it has been on or off.
+    pub(super) fn last_switch(&self, now: Duration) -> (bool, Duration) {
+        let settled = self.on_since.map_or((false, self.off_since), |since| (true, since));
+        self.running.map_or(settled, |level| (level.is_on(), now))
+    }
+
     pub(super) fn has_failed(&self, level: Level) -> bool {
         self.running.is_none() && self.retry.is_some_and(|(failed, _)| failed == level)
     }

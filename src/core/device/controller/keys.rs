@@ -7,13 +7,14 @@ use std::{
 
 use super::{
     Controller, SyncState,
+    automation::Runner,
     device::{Device, Urgency},
-    output::Cause,
+    output::{Cause, Output},
     saved::Saved,
-    source::{Observation, Source},
+    source::Source,
 };
 use crate::{
-    device::{Action, BoardList, DeviceName, Level, Part, Report, Wire, parse_level},
+    device::{Action, Automation, BoardList, DeviceName, Level, Part, Rule, Wire, parse_level},
     store::RevRecord,
     types::{Bytes, Revision},
 };
@@ -26,8 +27,13 @@ const STRAY_NAMES_MAX: usize = 256;
 pub(super) struct Keys {
     pub(super) devices: BTreeMap<String, DeviceKeys>,
     pub(super) list: Option<Bytes>,
-    /// Wires from this board to other boards: the input's name, and the output.
-    feeds: BTreeSet<(String, DeviceName)>,
+    /// The wires from this board's inputs, by the input's name and the output.
+    feeds: BTreeMap<(String, DeviceName), Feed>,
+}
+
+struct Feed {
+    is_remote: bool,
+    needs_gestures: bool,
 }
 
 #[derive(Default)]
@@ -43,8 +49,14 @@ impl Keys {
         self.devices.get(name).unwrap_or(&NONE)
     }
 
-    pub(super) fn feeds_remote_wire(&self, input: &str) -> bool {
-        self.feeds.iter().any(|(name, _)| name == input)
+    /// How urgent a change of an input or a sensor is.
+    pub(super) fn urgency_of(&self, input: &str) -> Urgency {
+        let is_awaited = self.feeds.iter().any(|((name, _), feed)| name == input && feed.is_remote);
+        if is_awaited { Urgency::Control } else { Urgency::Telemetry }
+    }
+
+    pub(super) fn needs_gestures(&self, input: &str) -> bool {
+        self.feeds.iter().any(|((name, _), feed)| name == input && feed.needs_gestures)
     }
 }
 
@@ -92,19 +104,15 @@ pub fn is_relevant(board: &str, key: &[u8]) -> bool {
     }
 }
 
-/// The inputs of other boards that these rows wire to outputs of `board`.
+/// The devices of other boards that the automations of `board` read, according to these rows.
 pub fn wired_inputs(board: &str, rows: &[RevRecord]) -> BTreeSet<DeviceName> {
-    let input = |row: &RevRecord| match DeviceName::of_key(&row.key)? {
-        (output, Part::Wire(input)) if output.board == board && input.board != board => Some(input),
-        _ => None,
+    let inputs = |row: &RevRecord| {
+        let (_, part) = DeviceName::of_key(&row.key)
+            .filter(|(output, part)| output.board == board && part.is_automation())?;
+        let automation = Automation::parse(&part, &String::from_utf8_lossy(&row.value)).ok()?;
+        Some(Vec::from_iter(automation.inputs(&part).filter(|input| input.board != board).cloned()))
     };
-    rows.iter().filter_map(input).collect()
-}
-
-fn observation(row: &RevRecord) -> Option<Observation> {
-    let report = Report::parse(&row.value).filter(|_| !row.tombstone)?;
-    let is_on = Level::parse(&report.state)?.is_on();
-    Some(Observation { is_on, presses: report.presses, series: (row.lease.0, report.late) })
+    rows.iter().filter_map(inputs).flatten().collect()
 }
 
 impl Controller {
@@ -117,12 +125,16 @@ impl Controller {
             }
             return None;
         };
+        if let Some(input) = part.input().filter(|input| input.board == *board) {
+            let needs_gestures = Wire::parse(&String::from_utf8_lossy(&row.value))
+                .is_ok_and(|wire| wire.gesture.slot().is_some());
+            let (ends, feed) = (
+                (input.name.clone(), device.clone()),
+                Feed { is_remote: device.board != *board, needs_gestures },
+            );
+            _ = if row.tombstone { keys.feeds.remove(&ends) } else { keys.feeds.insert(ends, feed) };
+        }
         match &part {
-            Part::Wire(input) if device.board != *board && input.board == *board => {
-                let feed = (input.name.clone(), device);
-                _ = if row.tombstone { keys.feeds.remove(&feed) } else { keys.feeds.insert(feed) };
-                return None;
-            }
             _ if device.board != *board => return (part == Part::Info).then_some((device, part)),
             Part::Label => return None,
             _ => {}
@@ -150,16 +162,24 @@ impl Controller {
         self.names().iter().for_each(|name| self.connect_wires(now, name));
     }
 
-    /// Gives a device the wires that its keys name.
+    /// Gives a device the automations that its keys name.
     pub(super) fn connect_wires(&mut self, now: Duration, name: &str) {
         let Some(device) = self.devices.get_mut(name).filter(|_| !self.is_stopping) else { return };
-        let (keys, mut wires, mut notes) = (self.keys.of(name), BTreeMap::new(), Vec::new());
-        for (part, row) in &keys.rows {
-            let Part::Wire(input) = part else { continue };
-            match Wire::parse(&String::from_utf8_lossy(&row.value)) {
-                Ok(wire) if device.output.is_some() => drop(wires.insert(input, (wire, row.rev.main))),
-                Ok(_) => notes.push(format!("the wire from {input} is ignored: this is not an output")),
-                Err(error) => notes.push(format!("the wire from {input} is ignored: {error}")),
+        let (keys, mut wires, mut runners, mut notes) =
+            (self.keys.of(name), BTreeMap::new(), BTreeMap::new(), Vec::new());
+        for (part, row) in keys.rows.iter().filter(|(part, _)| part.is_automation()) {
+            let what =
+                part.input().map_or("the schedule".to_owned(), |input| format!("the wire from {input}"));
+            match (Automation::parse(part, &String::from_utf8_lossy(&row.value)), part.input()) {
+                (Err(error), _) => notes.push(format!("{what} is ignored: {error}")),
+                _ if device.output.is_none() => {
+                    notes.push(format!("{what} is ignored: this is not an output"))
+                }
+                (Ok(Automation { is_paused: true, .. }), _) => {}
+                (Ok(Automation { rule: Rule::Wire(wire), .. }), Some(input)) => {
+                    _ = wires.insert(input, (wire, row.rev.main))
+                }
+                (Ok(automation), _) => drop(runners.insert(part, automation)),
             }
         }
         if device.status.notes != notes {
@@ -169,7 +189,17 @@ impl Controller {
         let Some(output) = &mut device.output else { return };
         output.sources.retain(|input, source| wires.get(input).is_some_and(|(wire, _)| *wire == source.wire));
         wires.retain(|input, _| !output.sources.contains_key(*input));
-        let added: Vec<DeviceName> = wires.keys().copied().cloned().collect();
+        let mut added: Vec<DeviceName> = wires.keys().copied().cloned().collect();
+        output.runners.retain(|part, runner| runners.get(part) == Some(&runner.automation));
+        runners.retain(|part, _| !output.runners.contains_key(*part));
+        for (part, automation) in runners {
+            added.extend(automation.inputs(part).filter(|input| input.board != self.config.board).cloned());
+            // A threshold that is edited keeps its hysteresis.
+            let demand = device.saved.wires.get(&part.source()) == Some(&true);
+            output
+                .runners
+                .insert(part.clone(), Runner::new(automation, demand, self.link.sync == SyncState::Done));
+        }
         for (input, (wire, revision)) in wires {
             // Just after a start, this board's own store may have lacked the wire.
             let value = device.saved.wires.get(&input.to_string()).copied().filter(|_| !self.link.has_synced);
@@ -220,7 +250,7 @@ impl Controller {
             let is_new_press = !is_late && before.of(&device.name).revision(Part::Press) != row.rev.main;
             match part {
                 Part::Info if unknown.remove(&device) => {
-                    self.observe(now, &device, observation(row), !is_late)
+                    self.observe_remote(now, &device, Some(row), !is_late)
                 }
                 _ if device.board != self.config.board => {}
                 Part::Set => self.read_mailbox(now, &device.name, is_late),
@@ -228,7 +258,7 @@ impl Controller {
                 _ => {}
             }
         }
-        unknown.iter().for_each(|input| self.observe(now, input, None, false));
+        unknown.iter().for_each(|input| self.observe_remote(now, input, None, false));
         self.link.sync = SyncState::Done;
         self.retry_writes();
         for name in self.names() {
@@ -252,15 +282,15 @@ impl Controller {
             let name = &device.name;
             match part {
                 _ if device.board != self.config.board => {
-                    if self.outputs().any(|output| output.sources.contains_key(&device)) {
-                        self.observe(now, &device, observation(row), true);
+                    if self.outputs().flat_map(Output::inputs).any(|input| *input == device) {
+                        self.observe_remote(now, &device, Some(row), true);
                     }
                     continue;
                 }
                 Part::Set => self.read_mailbox(now, name, false),
                 Part::Press if row.tombstone => self.release(name),
                 Part::Press if !is_withdrawn() => self.read_press(now, name),
-                Part::Wire(_) => self.connect_wires(now, name),
+                Part::Wire(_) | Part::Schedule => self.connect_wires(now, name),
                 Part::Info => self.report_arrived(name),
                 _ => {}
             }

@@ -110,7 +110,7 @@ impl Controller {
     fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
         let missing = self.devices.values().filter(|device| !device.exists()).count();
         if !self.devices.contains_key(name) && missing < MISSING_MAX && name.len() <= MISSING_NAME_BYTES_MAX {
-            self.add(now, name, Spec { line: String::new(), role: Role::Missing, levels: Levels::Unknown });
+            self.add(now, name, Spec::new("", Role::Missing, Levels::Unknown));
         }
         self.devices.get_mut(name)
     }
@@ -146,7 +146,7 @@ impl Controller {
     pub fn check_press(&self, name: &str) -> Result<(), String> {
         let (board, lines) = (&self.config.board, &self.config.list.lines);
         Err(match self.devices.get(name).map(|device| &device.spec.role) {
-            Some(Role::Input(_)) => return Ok(()),
+            Some(Role::Input(_) | Role::Counter(_)) => return Ok(()),
             Some(Role::Sensor(_)) => "it is a sensor, which cannot be pressed".to_owned(),
             Some(Role::Missing) | None if lines.iter().any(|line| line.name == name) => {
                 format!("it is a free line. Make it an input with `solder gpio set {board}/{name} input`")
@@ -184,7 +184,7 @@ impl Controller {
         let role = bias.map_or(Role::Output(Rules::default()), Role::Input);
         if self.devices.get(name).is_none_or(|device| device.spec.role != role) {
             self.effects.push(Effect::Configure(name.to_owned(), bias));
-            self.add(now, name, Spec { line: name.to_owned(), role, levels: Levels::OnOff });
+            self.add(now, name, Spec::new(name, role, Levels::OnOff));
         }
         Ok(())
     }

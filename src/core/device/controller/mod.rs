@@ -2,8 +2,9 @@
 //!
 //! ```text
 //!   commands ---.
-//!               +--> latest change wins --> safety limits --> target --> driver --> confirmed level --> report
-//!   wires ------'                                 ^----------------------------------------'
+//!   wires ------+--> latest change wins --> safety limits --> target --> driver --> confirmed level --> report
+//!   thresholds -+                                 ^----------------------------------------'
+//!   schedules --'
 //! ```
 //!
 //! The caller reports what has happened through the methods of [`Controller`]. Then it calls [`Controller::poll`] and executes the
@@ -13,6 +14,8 @@
 //! | module | decides |
 //! |---|---|
 //! | `source` | what a wire wants |
+//! | `automation` | what a threshold or a schedule wants, and when an override ends |
+//! | `input` | long and double presses, and counters |
 //! | `output`, `driver` | the level of one output, and when to retry |
 //! | `switching` | interlocks, and the results of commands |
 //! | `keys`, `mailbox` | what changed keys mean, and when a remote command starts |
@@ -20,9 +23,11 @@
 //! | `saved`, `startup` | what survives a restart |
 //! | `sensor` | when sensors are read, and when their values expire |
 
+mod automation;
 mod budget;
 mod device;
 mod driver;
+mod input;
 mod keys;
 mod mailbox;
 mod output;
@@ -37,7 +42,16 @@ mod timer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+pub use self::{
+    automation::WallClock,
+    device::{Levels, Role, Spec},
+    input::CounterSpec,
+    keys::{is_relevant, wired_inputs},
+    saved::{Saved, SavedOutputs},
+    sensor::SensorSpec,
+};
 use self::{
+    automation::{Inputs, Reading},
     device::{Device, Urgency},
     keys::Keys,
     output::Output,
@@ -46,12 +60,6 @@ use self::{
     source::Observation,
     switching::Unsaved,
     timer::Timer,
-};
-pub use self::{
-    device::{Levels, Role, Spec},
-    keys::{is_relevant, wired_inputs},
-    saved::{Saved, SavedOutputs},
-    sensor::SensorSpec,
 };
 use super::{Answer, Bias, BoardList, DeviceName, Level, ListedLine, Part, Report};
 use crate::{
@@ -110,6 +118,7 @@ pub struct Controller {
     devices: BTreeMap<String, Device>,
     keys: Keys,
     link: Link,
+    inputs: Inputs,
     publisher: Publisher,
     persistence: Persistence,
     /// Local commands that have succeeded, but would not survive a power cut yet.
@@ -147,6 +156,7 @@ impl Controller {
             devices: BTreeMap::new(),
             keys: Keys::default(),
             link: Link { has_quorum: false, since, sync, is_late: true, has_synced: false },
+            inputs: Inputs::default(),
             publisher: Publisher::new(config.report_bytes_per_day),
             persistence: Persistence::new(config.start_number, durable),
             unsaved: Vec::new(),
@@ -172,6 +182,9 @@ impl Controller {
             let is_due = device.input.open_at.take_if(|at| timer.is_due(*at)).is_some();
             self.effects.extend(is_due.then(|| Effect::Open(name.clone())));
         }
+        self.poll_gestures(&mut timer);
+        self.poll_counters(&mut timer);
+        self.expire_sensors(&mut timer);
         // Most drivers respond immediately. Their results belong in the same report as the change that caused them.
         if self.effects.is_empty() {
             self.poll_outputs(&mut timer);
@@ -212,7 +225,7 @@ impl Controller {
     fn poll_link(&mut self, timer: &mut Timer) {
         if !self.link.has_quorum && timer.is_due(self.link.since + LATE) {
             self.watch_lost();
-            self.remote_inputs().iter().for_each(|input| self.observe(timer.now, input, None, false));
+            self.remote_inputs().iter().for_each(|input| self.observe_remote(timer.now, input, None, false));
         }
         if self.link.has_quorum && self.link.sync == SyncState::Needed {
             self.link.sync = SyncState::Running;
@@ -275,11 +288,21 @@ impl Controller {
 
     /// An input has changed `edges` times, and now has this level.
     pub fn input_changed(&mut self, now: Duration, name: &str, is_on: bool, edges: u32) {
-        let urgency = if self.keys.feeds_remote_wire(name) { Urgency::Control } else { Urgency::Telemetry };
+        let (urgency, needs_gestures) = (self.keys.urgency_of(name), self.keys.needs_gestures(name));
         let Some(device) = self.devices.get_mut(name) else { return };
+        let presses = u64::from(if is_on { edges.div_ceil(2) } else { edges / 2 });
+        if let Some(counter) = &mut device.counter {
+            counter.pulses += presses;
+            self.persistence.is_dirty |= presses > 0;
+            return;
+        }
+        // Of edges that arrive together, only the last ones can still make a gesture.
+        for age in (0..edges.min(4)).rev().filter(|_| needs_gestures) {
+            device.input.gestures.edge(now, is_on == (age % 2 == 0));
+        }
         let status = &mut device.status;
         (status.level, status.since) = (Some(is_on.into()), now);
-        status.presses += u64::from(if is_on { edges.div_ceil(2) } else { edges / 2 });
+        status.presses += presses;
         status.changes += u64::from(edges);
         device.input.unpublished_since.get_or_insert(now);
         device.outbox.quiet_until = now;
@@ -291,6 +314,7 @@ impl Controller {
     pub fn lost(&mut self, now: Duration, name: &str, error: String) {
         let Some(device) = self.devices.get_mut(name) else { return };
         device.fail(error);
+        device.input.gestures = Default::default();
         match &mut device.output {
             Some(output) => output.driver.lose(now),
             None => device.input.open_at = Some(now + device.backoff.next_pause()),
@@ -300,9 +324,24 @@ impl Controller {
 
     fn observe_local(&mut self, now: Duration, name: &str, is_live: bool) {
         let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else { return };
-        let (name, level, presses) = (device.name.clone(), device.status.level, device.status.presses);
-        let seen = level.map(|level| Observation { is_on: level.is_on(), presses, series: (0, 0) });
+        let (name, status) = (device.name.clone(), &device.status);
+        let (presses, gestures, series) = (status.presses, status.gestures, (0, 0));
+        let seen = status.level.map(|level| Observation { is_on: level.is_on(), presses, gestures, series });
         self.observe(now, &name, seen, is_live);
+    }
+
+    /// Passes the report of another board's device to the automations that read it.
+    fn observe_remote(&mut self, now: Duration, input: &DeviceName, row: Option<&RevRecord>, is_live: bool) {
+        let report =
+            row.filter(|row| !row.tombstone).and_then(|row| Some((Report::parse(&row.value)?, row.lease)));
+        let reading = report.as_ref().map_or(Reading::Unknown, |(report, _)| Reading::parse(&report.state));
+        self.inputs.is_late |=
+            self.inputs.readings.insert(input.clone(), reading) != Some(reading) && !is_live;
+        let seen = report.and_then(|(Report { presses, gestures, late, .. }, lease)| {
+            let Reading::Level(is_on) = reading else { return None };
+            Some(Observation { is_on, presses, gestures, series: (lease.0, late) })
+        });
+        self.observe(now, input, seen, is_live);
     }
 
     /// Passes the state of an input to its wires. `None`: the state is unknown.
@@ -322,7 +361,7 @@ impl Controller {
     }
 
     fn remote_inputs(&self) -> BTreeSet<DeviceName> {
-        let inputs = self.outputs().flat_map(|output| output.sources.keys());
+        let inputs = self.outputs().flat_map(Output::inputs);
         inputs.filter(|input| input.board != self.config.board).cloned().collect()
     }
 

@@ -8,13 +8,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
+    automation::Runner,
     driver::Driver,
     saved::Saved,
     source::{Change, Origin, Source},
     timer::Timer,
 };
 use crate::{
-    device::{Action, Answer, DeviceName, Level, Rules, Trigger, remote::EXECUTION_TIMEOUT},
+    device::{Action, Answer, DeviceName, Level, Part, Rules, Trigger, remote::EXECUTION_TIMEOUT},
     types::{Bug, Bugs, Revision},
 };
 
@@ -43,6 +44,10 @@ pub(super) enum Cause {
     /// The client's name, and the revision of `set` unless the command was given on this board.
     Command(String, Option<Revision>),
     Wire(DeviceName),
+    /// The threshold or schedule in this key.
+    Automation(Part),
+    /// The automation that had switched the output on was paused or removed.
+    AutomationEnded,
     Deadline,
     LongestOn,
     Interlock(String),
@@ -57,6 +62,9 @@ impl Cause {
             Cause::Start(None) => super::START.to_owned(),
             Cause::Start(Some(name)) | Cause::Command(name, _) => name.clone(),
             Cause::Wire(input) => format!("wire from {input}"),
+            Cause::Automation(Part::Wire(sensor)) => format!("threshold on {sensor}"),
+            Cause::Automation(_) => "schedule".to_owned(),
+            Cause::AutomationEnded => "the end of an automation".to_owned(),
             Cause::Deadline => "timer".to_owned(),
             Cause::LongestOn => "rule longest-on".to_owned(),
             Cause::Interlock(other) => format!("interlock with {other}"),
@@ -121,6 +129,11 @@ pub(super) struct Output {
     pub(super) rules: Rules,
     pub(super) driver: Driver,
     pub(super) sources: BTreeMap<DeviceName, Source>,
+    pub(super) runners: BTreeMap<Part, Runner>,
+    /// When thresholds take over from an override.
+    pub(super) takeover_at: Option<Duration>,
+    /// `decisions` when `takeover_at` was last updated.
+    pub(super) decisions_seen: u64,
     pub(super) intent: Intent,
     attempt: Option<Attempt>,
     /// These wait for the end of a pulse.
@@ -129,7 +142,9 @@ pub(super) struct Output {
     pub(super) results: Vec<(Waiter, Answer)>,
     failsafe: FailsafeState,
     /// The time of the last command or live change of a wire.
-    pub(super) commanded_at: Duration,
+    commanded_at: Duration,
+    /// Like `commanded_at`, but thresholds and schedules count too.
+    pub(super) switched_at: Duration,
     /// The intent has changed since the start.
     pub(super) is_decided: bool,
     /// The hardware is assumed to have its level. It is left alone until a command comes, or another level is wanted.
@@ -149,12 +164,16 @@ impl Output {
         Output {
             driver: Driver::new(is_program),
             sources: BTreeMap::new(),
+            runners: BTreeMap::new(),
+            takeover_at: None,
+            decisions_seen: 0,
             intent: Intent::level(rules.initial, Cause::Start(None)),
             attempt: None,
             pulse_waiters: Vec::new(),
             results: Vec::new(),
             failsafe: if is_safe { FailsafeState::Starting } else { FailsafeState::Inactive },
             commanded_at: now,
+            switched_at: now,
             is_decided: false,
             is_idle: false,
             is_overdue: false,
@@ -171,6 +190,7 @@ impl Output {
         if restores {
             self.intent = Intent::level(saved.level(), Cause::Start(by.filter(|_| !saved.timed)));
         }
+        self.runners.iter_mut().for_each(|(part, runner)| runner.restore(part, saved, restores));
         for (input, source) in &mut self.sources {
             let value = match source.wire.trigger {
                 Trigger::Toggle => None,
@@ -189,12 +209,23 @@ impl Output {
         let timed = self.has_deadline() && !self.bugs.has(Bug::TimedSavedAsOn);
         let values = self.sources.iter().filter_map(|(input, wire)| Some((input.to_string(), wire.value?)));
         let level = if timed { Level::OFF } else { self.intent.action.level() };
-        Saved { millionths: level.as_millionths(), timed, wires: values.collect(), ..Saved::default() }
+        let mut saved =
+            Saved { millionths: level.as_millionths(), timed, wires: values.collect(), ..Saved::default() };
+        self.runners.iter().for_each(|(part, runner)| runner.save(part, &mut saved));
+        saved
+    }
+
+    /// The devices that its automations read.
+    pub(super) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
+        let of_runners = self.runners.iter().flat_map(|(part, runner)| runner.automation.inputs(part));
+        self.sources.keys().chain(of_runners)
     }
 
     pub(super) fn has_deadline(&self) -> bool {
         let is_timed = |action| !matches!(action, Action::Level(_));
-        is_timed(self.intent.action) || self.attempt.as_ref().is_some_and(|attempt| is_timed(attempt.action))
+        self.depends_on_automation()
+            || is_timed(self.intent.action)
+            || self.attempt.as_ref().is_some_and(|attempt| is_timed(attempt.action))
     }
 
     pub(super) fn has_attempt(&self) -> bool {
@@ -248,7 +279,8 @@ impl Output {
     }
 
     fn is_safe(&self, action: Action) -> bool {
-        action == Action::Level(self.rules.safe_level())
+        action.level() == self.rules.safe_level()
+            && (matches!(action, Action::Level(_)) || !action.level().is_on())
     }
 
     /// Checks a command against the rules, and returns what it means for this output.
@@ -273,11 +305,11 @@ impl Output {
             return attempt.waiters.extend(waiter);
         }
         if self.is_safe(action) {
-            self.decide(action, cause.clone());
+            self.decide(Action::Level(action.level()), cause.clone());
         }
         self.abandon(REPLACED);
         self.attempt = Some(Attempt { action, cause, waiters: waiter.into_iter().collect() });
-        (self.commanded_at, self.is_idle) = (now, false);
+        (self.commanded_at, self.switched_at, self.is_idle) = (now, now, false);
         self.sources.values_mut().for_each(|source| source.is_overridden = true);
         self.driver.retry_now();
     }
@@ -291,20 +323,30 @@ impl Output {
             Change::Toggle => (!self.wanted().is_on(), Origin::Live),
             Change::Level(is_on, origin) => (is_on, origin),
         };
-        let cause = Cause::Wire(input.clone());
-        if self.rules.pulse.is_some() {
-            if is_on && origin == Origin::Live && self.wire_ready_at() <= now {
-                self.command(now, Action::Pulse, cause, None);
-            }
-            return;
-        }
-        let is_fresh = origin == Origin::Live || origin == Origin::Fallback && !self.is_in_failsafe();
         let action = match self.sources[input].wire.trigger {
-            _ if is_on && !is_fresh && !self.rules.restores() => return,
             Trigger::Hold(time) if is_on => Action::Timed(Level::ON, time),
             Trigger::Hold(_) if self.sources.values().any(Source::is_holding) => return,
             _ => Action::Level(is_on.into()),
         };
+        self.obey(now, action, Cause::Wire(input.clone()), origin);
+    }
+
+    /// Acts on a change of a wire, a threshold or a schedule.
+    pub(super) fn obey(&mut self, now: Duration, action: Action, cause: Cause, origin: Origin) {
+        let is_on = action.level().is_on();
+        let is_fresh = origin == Origin::Live || origin != Origin::CatchUp && !self.is_in_failsafe();
+        if self.rules.pulse.is_some() {
+            if is_on && is_fresh && origin != Origin::Fallback && self.wire_ready_at() <= now {
+                self.command(now, Action::Pulse, cause, None);
+            }
+            return;
+        }
+        if is_on && !is_fresh && !self.rules.restores() {
+            return;
+        }
+        if origin == Origin::Live || matches!(cause, Cause::Automation(_)) {
+            self.switched_at = now;
+        }
         self.decide(action, cause);
         if origin == Origin::Live {
             (self.commanded_at, self.failsafe) = (now, FailsafeState::Inactive);
@@ -402,7 +444,9 @@ impl Output {
     pub(super) fn is_throttled(&self, now: Duration) -> bool {
         let is_limited =
             ![Some(self.rules.safe_level()), self.driver.confirmed].contains(&Some(self.wanted()));
-        is_limited && matches!(self.cause(), Cause::Wire(_)) && self.wire_ready_at() > now
+        is_limited
+            && matches!(self.cause(), Cause::Wire(_) | Cause::Automation(_))
+            && self.wire_ready_at() > now
     }
 
     /// Returns the level to drive now, if any. `may_switch_on` is the verdict of the interlock.
@@ -418,13 +462,17 @@ impl Output {
         let target = if may_switch_on && !self.is_overdue { self.wanted() } else { Level::OFF };
         // After a program has failed, its previous level is repeated only where safety, a wire or a command depends on it.
         let is_safe = target == self.rules.safe_level();
-        let needs_certainty = is_safe || !target.is_on() || !self.sources.is_empty() || self.has_attempt();
+        let needs_certainty = is_safe
+            || !target.is_on()
+            || !self.sources.is_empty()
+            || !self.runners.is_empty()
+            || self.has_attempt();
         let is_settled =
             self.driver.confirmed == Some(target) && (self.driver.is_certain || !needs_certainty);
         if is_settled || !self.driver.may_start(target, timer) {
             return None;
         }
-        if !is_safe && matches!(self.cause(), Cause::Wire(_)) {
+        if !is_safe && matches!(self.cause(), Cause::Wire(_) | Cause::Automation(_)) {
             self.rested_at = self.rested_at.max(timer.now) + WIRE_INTERVAL;
         }
         self.driver.running = Some(target);
@@ -455,6 +503,7 @@ impl Output {
         if self.rules.failsafe.is_some() {
             self.failsafe = FailsafeState::Active;
         }
+        self.runners.values_mut().filter(|_| is_timed).for_each(Runner::interrupt);
         // The wires keep their values, so after the restart they act on what their inputs have done meanwhile.
         for source in self.sources.values_mut() {
             source.is_frozen = true;

@@ -237,7 +237,8 @@ impl Controller {
         };
         device.mailbox.answers.retain(|revision, _| !report.answers.contains_key(revision));
         outbox.published_presses = report.presses;
-        let has_more = report.changes != device.status.changes && device.input.unpublished_since.is_some();
+        let differs = (report.changes, report.gestures) != (device.status.changes, device.status.gestures);
+        let has_more = differs && device.input.unpublished_since.is_some();
         device.input.unpublished_since = has_more.then_some(device.status.since);
     }
 
@@ -252,7 +253,7 @@ impl Controller {
         let Some((report, sent)) = &device.outbox.sent else { return };
         let has = |part, value: &[u8]| keys.rows.get(&part).is_some_and(|row| row.value[..] == *value);
         let is_intact = has(Part::Info, sent) && has(Part::State, report.state.as_bytes());
-        let is_unsaved = device.output.is_some() && keys.saved_version() != device.saved.version;
+        let is_unsaved = device.is_persistent() && keys.saved_version() != device.saved.version;
         if device.mailbox.claim.is_some() {
             device.outbox.due = Some(Urgency::Immediate);
         } else if device.outbox.due.is_none() && (!is_intact || is_unsaved || device.must_write_command(keys))
@@ -362,7 +363,7 @@ impl Controller {
         let (claim, is_unsaved) =
             (device.mailbox.claim.as_ref(), keys.saved_version() != device.saved.version);
         let saved = |claimed: Option<i64>| {
-            let is_new = device.output.is_some() && (claimed.is_some() || is_unsaved);
+            let is_new = device.is_persistent() && (claimed.is_some() || is_unsaved);
             let value = is_new.then(|| json(&Saved { claimed, ..device.saved.clone() }));
             Vec::from_iter(value.map(|value| write(Part::Saved, value, LeaseId::NONE)))
         };

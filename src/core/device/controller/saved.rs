@@ -16,9 +16,10 @@ use serde::{Deserialize, Serialize};
 use super::{
     Controller, Effect,
     device::{Device, Urgency},
+    input::Counter,
     timer::Timer,
 };
-use crate::device::Level;
+use crate::device::{Level, report::is_zero};
 
 /// The upper half of a version is an epoch. See [`Persistence::next_epoch`].
 const EPOCH_BITS: u32 = 32;
@@ -34,7 +35,7 @@ const RETRY: Duration = Duration::from_secs(5);
 pub struct Saved {
     /// The level to restore. It is "off" while a deadline is running.
     pub millionths: u32,
-    /// A deadline is running.
+    /// A deadline is running, or the output is on until an automation switches it off.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub timed: bool,
     /// The last revision of `set` that has a result.
@@ -44,7 +45,13 @@ pub struct Saved {
     /// The revision of `set` that this write has claimed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claimed: Option<i64>,
-    /// What each wire wanted last, by input.
+    /// The Unix time of the schedule's next change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<i64>,
+    /// The pulses of a counter.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub count: u64,
+    /// What each automation wanted last, by `Part::source`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub wires: BTreeMap<String, bool>,
 }
@@ -67,7 +74,7 @@ pub(super) struct Persistence {
     durable: Versions,
     /// A save is running. It writes these versions to the durable file, if any.
     running: Option<Option<Versions>>,
-    is_dirty: bool,
+    pub(super) is_dirty: bool,
     /// A client waits for the durable file.
     is_required: bool,
     /// When an output's state last changed while the cluster and the durable file had all earlier changes.
@@ -115,9 +122,13 @@ impl Persistence {
             }
             device.saved = saved;
             device.changed(Urgency::Control);
-            self.is_dirty = true;
-            self.changed_at.get_or_insert(now);
+            self.changed(now);
         }
+    }
+
+    pub(super) fn changed(&mut self, now: Duration) {
+        self.is_dirty = true;
+        self.changed_at.get_or_insert(now);
     }
 
     /// Tells whether the durable file has this version, and requests it otherwise.
@@ -143,8 +154,10 @@ impl Controller {
         if durable.is_none() && !is_due {
             return;
         }
-        let outputs = self.devices.iter().filter(|(_, device)| device.output.is_some());
-        let all = outputs.map(|(name, device)| (name.clone(), device.saved.clone())).collect();
+        let current =
+            |device: &Device| device.counter.as_ref().map_or_else(|| device.saved.clone(), Counter::to_saved);
+        let devices = self.devices.iter().filter(|(_, device)| device.is_persistent());
+        let all = devices.map(|(name, device)| (name.clone(), current(device))).collect();
         persistence.running = Some(durable.as_ref().map(versions));
         (persistence.is_dirty, persistence.not_before) = (false, timer.now + SAVE_INTERVAL);
         self.effects.push(Effect::Save { all, durable });
@@ -157,7 +170,8 @@ impl Controller {
         }
         let is_unshared = |(name, device): &(&String, &Device)| {
             let was_unshared = !self.link.has_synced && self.persistence.durable.contains_key(*name);
-            self.restores(name) && (device.saved.version > self.keys.of(name).saved_version() || was_unshared)
+            (self.restores(name) || device.counter.is_some())
+                && (device.saved.version > self.keys.of(name).saved_version() || was_unshared)
         };
         let unshared = self.devices.iter().filter(is_unshared);
         let is_blinking = unshared.clone().all(|(_, device)| !timer.is_due(device.outbox.quiet_until));

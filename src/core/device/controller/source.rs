@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::timer::Timer;
-use crate::device::{IfUnknown, Trigger, Wire};
+use crate::device::{Gesture, IfUnknown, Trigger, Wire};
 
 /// The state of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +11,8 @@ pub(super) struct Observation {
     pub(super) is_on: bool,
     /// How often the input has come on.
     pub(super) presses: u64,
+    /// See `Report::gestures`.
+    pub(super) gestures: [u64; 3],
     /// The lease of the report, and its count of late reports. Presses are compared only within one series.
     pub(super) series: (i64, u64),
 }
@@ -25,9 +27,11 @@ pub(super) enum Change {
 pub(super) enum Origin {
     /// The input has just changed.
     Live,
+    /// A threshold was just crossed, or a window has just opened or closed. Unlike a press, this does not end a failsafe.
+    Timely,
     /// The input changed at an unknown time, or a hold time has ended.
     CatchUp,
-    /// The state of the input is unknown, and `if_unknown` applies.
+    /// The state of the input is unknown, and `if_unknown` applies. Also an automation that a client has just created.
     Fallback,
 }
 
@@ -66,14 +70,21 @@ impl Source {
         let Some(before) = before.filter(|last| live && continues(last)) else {
             return self.update(now, is_pressed, false, Origin::CatchUp);
         };
-        // An inverted wire counts releases. The input has been released as often as pressed, unless it is on now.
-        let count = |at: Observation| at.presses.saturating_sub(u64::from(self.wire.inverts && at.is_on));
+        // The input has been released as often as pressed, unless it is on now. An inverted wire counts releases.
+        let releases = |at: Observation| at.presses.saturating_sub(at.is_on.into());
+        let count = |at: Observation| match (self.wire.gesture, self.wire.gesture.slot()) {
+            (_, Some(slot)) => at.gestures[slot],
+            (Gesture::Change, _) => at.presses.saturating_add(releases(at)),
+            _ if self.wire.inverts => releases(at),
+            _ => at.presses,
+        };
         let presses = count(seen).saturating_sub(count(before));
         let is_bouncing = self.debounce_until.is_some_and(|until| now < until);
         if is_bouncing || presses == 0 && is_pressed == self.is_pressed {
             return None;
         }
-        self.debounce_until = (!self.wire.debounce.is_zero()).then(|| now + self.wire.debounce);
+        let is_counted = presses > 0 || self.wire.gesture == Gesture::Press;
+        self.debounce_until = (is_counted && !self.wire.debounce.is_zero()).then(|| now + self.wire.debounce);
         let change = self.update(now, is_pressed, presses > 0, Origin::Live);
         // Two presses in one report toggle the output and toggle it back.
         change.or((self.wire.trigger == Trigger::Toggle && presses % 2 == 1).then_some(Change::Toggle))

@@ -19,6 +19,7 @@ impl Controller {
         self.load(Duration::ZERO, rows);
         self.restore_free_lines(Duration::ZERO);
         self.delete_removed_devices();
+        self.restore_counters(&local);
         for name in self.names() {
             let (keys, (stored, is_known)) = (self.keys.of(&name), self.stored_state(&name));
             let (set, is_new) = (keys.revision(Part::Set).0, keys.has_new_command());
@@ -44,6 +45,15 @@ impl Controller {
             }
             self.restore(&name, saved);
             self.skip_startup_run(&name);
+        }
+    }
+
+    fn restore_counters(&mut self, local: &SavedOutputs) {
+        for (name, counter) in
+            self.devices.iter_mut().filter_map(|(name, one)| Some((name, one.counter.as_mut()?)))
+        {
+            counter.restore(local.get(name));
+            counter.restore(self.keys.of(name).saved.as_ref());
         }
     }
 
@@ -110,6 +120,7 @@ impl Controller {
     pub(super) fn finish_startup(&mut self, now: Duration) {
         let known = self.names();
         self.restore_free_lines(now);
+        self.restore_counters(&SavedOutputs::new());
         self.link.has_synced = true;
         for name in self.names() {
             let (device, (stored, is_saved)) = (&self.devices[&name], self.stored_state(&name));

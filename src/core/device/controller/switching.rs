@@ -135,13 +135,18 @@ impl Controller {
             return;
         }
         let mut interlocked = Vec::new();
+        self.read_inputs();
         for (name, device) in &mut self.devices {
             let Some(output) = &mut device.output else { continue };
             output.poll(timer, self.link.has_quorum && !self.is_stopping, self.link.since);
+            if !self.is_stopping {
+                output.poll_automations(&self.inputs, timer);
+            }
             if output.rules.interlock.is_some() && output.wanted().is_on() {
-                interlocked.push((output.commanded_at, name.clone()));
+                interlocked.push((output.switched_at, name.clone()));
             }
         }
+        self.inputs.is_late = false;
         // In each group, the output that was commanded last wins.
         interlocked.sort_by(|a, b| b.cmp(a));
         interlocked.retain(|(_, name)| self.clear_interlock(timer, name));
@@ -149,7 +154,11 @@ impl Controller {
             // A free line is not opened while its first command is being claimed, so that it starts with the right level.
             let is_unopened = device.status.level.is_none() && !self.config.devices.contains_key(name);
             let is_waiting = is_unopened && device.mailbox.claim.is_some();
-            let Some(output) = device.output.as_mut().filter(|_| !is_waiting) else { continue };
+            let Some(output) =
+                device.output.as_mut().filter(|output| !is_waiting && !output.awaits_clock(&self.inputs))
+            else {
+                continue;
+            };
             let is_clear = output.rules.interlock.is_none() || interlocked.iter().any(|(_, one)| one == name);
             let Some(level) = output.next_drive(timer, is_clear) else { continue };
             if matches!(
@@ -225,7 +234,9 @@ impl Controller {
             }
             let is_throttled = output.is_throttled(timer.now);
             let pending = pending(output, is_throttled);
-            if std::mem::replace(&mut device.status.pending, pending) != pending {
+            let progress = output.progress();
+            if device.status.pending != pending || device.status.progress != progress {
+                (device.status.pending, device.status.progress) = (pending, progress);
                 device.changed(Urgency::Control);
             }
             if is_throttled {

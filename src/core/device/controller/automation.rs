@@ -1,0 +1,348 @@
+//! Thresholds and schedules. Each computes the level that it wants now, and acts when that level changes.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{
+    Controller, LATE,
+    driver::Driver,
+    output::{Cause, Output},
+    saved::Saved,
+    source::Origin,
+    timer::Timer,
+};
+use crate::device::{
+    Action, Automation, Calendar, DeviceName, IfUnknown, Level, Part, Progress, Rule, Threshold, Window,
+};
+
+/// A heater that was switched on in a warm room never makes its threshold change, so the threshold takes over after this time.
+const OVERRIDE_MAX: Duration = Duration::from_secs(3600);
+
+/// Smaller differences between two readings of the clock are noise, which could undo a change that has just happened.
+const CLOCK_STEP_MS: u64 = 1000;
+
+const NO_CLOCK: &str = "the board's clock is not synchronized";
+const NO_LOCATION: &str = "the board has no `location` for sunrise and sunset";
+const NO_CATCH_UP: &str = "the output's safety settings keep it off until a command or the next change";
+
+/// The time of day.
+#[derive(Clone, Debug, Default)]
+pub enum WallClock {
+    /// It has not been checked yet, so schedules wait.
+    #[default]
+    Unchecked,
+    /// It may be wrong, so schedules want "off".
+    Untrusted,
+    /// The Unix time of the controller's time zero, in milliseconds.
+    Trusted(i64, Calendar),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Reading {
+    Unknown,
+    Level(bool),
+    Number(f64),
+}
+
+impl Reading {
+    pub(super) fn parse(state: &str) -> Reading {
+        let number = || state.parse().ok().filter(|number: &f64| number.is_finite()).map(Reading::Number);
+        Level::parse(state)
+            .map(|level| Reading::Level(level.is_on()))
+            .or_else(number)
+            .unwrap_or(Reading::Unknown)
+    }
+}
+
+/// What automations read. Devices that have not been read since the start are missing.
+#[derive(Default)]
+pub(super) struct Inputs {
+    pub(super) readings: BTreeMap<DeviceName, Reading>,
+    /// A reading has changed at an unknown time.
+    pub(super) is_late: bool,
+    pub(super) clock: WallClock,
+}
+
+/// A threshold or a schedule of one output.
+#[derive(Clone, Debug)]
+pub(super) struct Runner {
+    pub(super) automation: Automation,
+    /// What the rule demands before `while` and the minimum times. This is a threshold's hysteresis.
+    demand: bool,
+    /// The Unix time of a schedule's next change.
+    until_s: Option<i64>,
+    /// `demand` and `until_s` were computed with the current clock.
+    is_planned: bool,
+    /// The level that it has acted on last. `None`: it acts on its next level in any case.
+    value: Option<bool>,
+    /// The inputs were known at the last poll.
+    was_known: bool,
+    /// A client has just asked for it, so its next change does not count as catching up.
+    is_requested: bool,
+    /// A command has succeeded since the last poll. It is newer than any change that the next poll finds.
+    is_overridden: bool,
+    progress: Progress,
+}
+
+impl Runner {
+    pub(super) fn new(automation: Automation, demand: bool, is_requested: bool) -> Runner {
+        let (until_s, is_planned, value, was_known, is_overridden, progress) = Default::default();
+        Runner {
+            automation,
+            demand,
+            until_s,
+            is_planned,
+            value,
+            was_known,
+            is_requested,
+            is_overridden,
+            progress,
+        }
+    }
+
+    fn is_threshold(&self) -> bool {
+        matches!(self.automation.rule, Rule::Threshold(_))
+    }
+
+    /// A threshold always takes over after a restart, because the board cannot tell how old an override is.
+    pub(super) fn restore(&mut self, part: &Part, saved: &Saved, restores: bool) {
+        let value = saved.wires.get(&part.source()).copied();
+        *self = Runner::new(self.automation.clone(), value == Some(true), false);
+        if restores && !self.is_threshold() {
+            (self.value, self.until_s) = (value.map(|value| value && !saved.timed), saved.until);
+        }
+    }
+
+    pub(super) fn save(&self, part: &Part, saved: &mut Saved) {
+        let value = if self.is_threshold() { Some(self.demand) } else { self.value };
+        saved.wires.extend(value.map(|value| (part.source(), value)));
+        saved.until = saved.until.or(self.until_s);
+    }
+
+    /// The output goes off because Solder stops, so "on" is a change after the restart.
+    pub(super) fn interrupt(&mut self) {
+        self.value = Some(false);
+    }
+
+    /// Returns the level to act on, if it has changed.
+    fn poll(
+        &mut self,
+        part: &Part,
+        inputs: &Inputs,
+        driver: &Driver,
+        timer: &mut Timer,
+    ) -> Option<(bool, Origin)> {
+        let gate = match &self.automation.gate {
+            None => Ok(true),
+            Some(gate) => match inputs.readings.get(&gate.device)? {
+                Reading::Level(is_on) => Ok(*is_on == gate.is_on),
+                _ => Err(format!("{} is unknown", gate.device)),
+            },
+        };
+        let (demand, threshold) = match (self.automation.rule.clone(), part.input()) {
+            (Rule::Threshold(threshold), Some(sensor)) => {
+                (self.compare(&threshold, sensor, *inputs.readings.get(sensor)?), Some(threshold))
+            }
+            (Rule::Schedule(windows), _) => (self.plan(&windows, &inputs.clock, timer)?, None),
+            _ => return None,
+        };
+        let (wanted, is_known, mut note) = match (&demand, &gate, &self.automation.gate) {
+            (Ok(true) | Err(_), Ok(false), Some(gate)) => {
+                (false, true, format!("{} is {}", gate.device, Level::from(!gate.is_on)))
+            }
+            (Ok(false), ..) => (false, true, String::new()),
+            (Err(note), ..) | (_, Err(note), _) => match threshold.map(|threshold| threshold.if_unknown) {
+                Some(IfUnknown::Hold) => (self.value.unwrap_or(self.demand), false, note.clone()),
+                fallback => (fallback == Some(IfUnknown::On), false, note.clone()),
+            },
+            _ => (true, true, String::new()),
+        };
+        if std::mem::take(&mut self.is_overridden) {
+            self.value = Some(wanted);
+        }
+        // A failed sensor and `while` are limits, so they do not wait for `min-on`.
+        let is_limit = !wanted && (demand.is_err() || gate != Ok(true));
+        let minimum = threshold.map(|threshold| if wanted { threshold.min_off } else { threshold.min_on });
+        let (is_on, since) = driver.last_switch(timer.now);
+        let is_waiting = self.value != Some(wanted)
+            && is_on != wanted
+            && !is_limit
+            && minimum.is_some_and(|minimum| !timer.is_due(since + minimum));
+        if is_waiting {
+            note = format!("it waits for {}", if wanted { "min-off" } else { "min-on" });
+        }
+        (self.progress.wants, self.progress.note) = (Level::from(wanted).to_string(), note);
+        let is_timely = self.was_known && !inputs.is_late;
+        self.was_known = if is_waiting { self.was_known } else { is_known };
+        if is_waiting {
+            return None;
+        }
+        let origin = match (std::mem::take(&mut self.is_requested), is_known, is_timely) {
+            (false, true, true) => Origin::Timely,
+            (false, true, false) => Origin::CatchUp,
+            _ => Origin::Fallback,
+        };
+        (self.value.replace(wanted) != Some(wanted)).then_some((wanted, origin))
+    }
+
+    fn compare(
+        &mut self,
+        threshold: &Threshold,
+        sensor: &DeviceName,
+        reading: Reading,
+    ) -> Result<bool, String> {
+        self.progress.until.clear();
+        let Reading::Number(value) = reading else { return Err(format!("{sensor} is unknown")) };
+        self.demand = threshold.demands(value, self.demand);
+        self.progress.until = if self.demand { threshold.end } else { threshold.start }.to_string();
+        Ok(self.demand)
+    }
+
+    /// Returns `None` until the clock has been checked.
+    fn plan(
+        &mut self,
+        windows: &[Window],
+        clock: &WallClock,
+        timer: &mut Timer,
+    ) -> Option<Result<bool, String>> {
+        let (zero_ms, calendar) = match clock {
+            WallClock::Unchecked => return None,
+            WallClock::Untrusted => return Some(self.drop_plan(NO_CLOCK)),
+            WallClock::Trusted(_, Calendar { location: None, .. })
+                if windows.iter().any(Window::needs_location) =>
+            {
+                return Some(self.drop_plan(NO_LOCATION));
+            }
+            WallClock::Trusted(zero_ms, calendar) => (*zero_ms, calendar),
+        };
+        let now_s = (zero_ms + timer.now.as_millis() as i64) / 1000;
+        let overdue_s = self.until_s.map(|until_s| now_s - until_s).filter(|overdue_s| *overdue_s >= 0);
+        if overdue_s.is_some() || !self.is_planned {
+            // The change that was due ends an override, even if an outage has hidden a whole window.
+            self.value = self.value.filter(|_| overdue_s.is_none());
+            self.was_known &= overdue_s.is_some_and(|overdue_s| overdue_s <= LATE.as_secs() as i64);
+            (self.demand, self.until_s) = calendar.state_at(windows, now_s);
+            self.progress.until = self.until_s.map(|until_s| calendar.format(until_s)).unwrap_or_default();
+            self.is_planned = true;
+        }
+        let wakeup_ms = self.until_s.and_then(|until_s| u64::try_from(until_s * 1000 - zero_ms).ok());
+        wakeup_ms.inspect(|wakeup_ms| _ = timer.is_due(Duration::from_millis(*wakeup_ms)));
+        Some(Ok(self.demand))
+    }
+
+    /// Without the time, the change that would end an override counts as passed.
+    fn drop_plan(&mut self, reason: &str) -> Result<bool, String> {
+        self.value = self.value.filter(|_| self.until_s.take().is_none());
+        (self.until_s, self.is_planned, self.progress.until) = (None, false, String::new());
+        Err(reason.to_owned())
+    }
+}
+
+impl Output {
+    /// Tells whether the intent is an "on" that only a running automation would end.
+    pub(super) fn depends_on_automation(&self) -> bool {
+        self.intent.action.level().is_on()
+            && (matches!(self.intent.cause, Cause::Automation(_))
+                || self.runners.values().any(Runner::is_threshold))
+    }
+
+    /// A restored "on" is not driven before the schedule can tell whether it still holds.
+    pub(super) fn awaits_clock(&self, inputs: &Inputs) -> bool {
+        let is_restored_on = !self.is_decided && !self.has_attempt() && self.wanted().is_on();
+        is_restored_on
+            && matches!(inputs.clock, WallClock::Unchecked)
+            && self.runners.contains_key(&Part::Schedule)
+    }
+
+    pub(super) fn poll_automations(&mut self, inputs: &Inputs, timer: &mut Timer) {
+        let is_orphan =
+            matches!(&self.intent.cause, Cause::Automation(part) if !self.runners.contains_key(part));
+        if is_orphan && self.intent.action.level().is_on() && !self.has_attempt() {
+            self.decide(Action::Level(Level::OFF), Cause::AutomationEnded);
+        }
+        self.end_override(timer);
+        let mut runners = std::mem::take(&mut self.runners);
+        for (part, runner) in &mut runners {
+            if let Some((is_on, origin)) = runner.poll(part, inputs, &self.driver, timer) {
+                self.obey(timer.now, Action::Level(is_on.into()), Cause::Automation(part.clone()), origin);
+            }
+        }
+        self.runners = runners;
+        // A schedule overrides a threshold, too.
+        self.end_override(timer);
+    }
+
+    /// Lets automations act again when a timer ends, and thresholds also after [`OVERRIDE_MAX`].
+    fn end_override(&mut self, timer: &mut Timer) {
+        let is_new = std::mem::replace(&mut self.decisions_seen, self.decisions) != self.decisions;
+        let has_ended = is_new && matches!(self.intent.cause, Cause::Deadline | Cause::AutomationEnded);
+        if is_new {
+            let is_override = matches!(
+                self.intent.cause,
+                Cause::Command(..) | Cause::Wire(_) | Cause::Automation(Part::Schedule)
+            ) && matches!(self.intent.action, Action::Level(_))
+                && self.runners.values().any(Runner::is_threshold);
+            self.takeover_at = is_override.then(|| timer.now + OVERRIDE_MAX);
+            let is_command = matches!(self.intent.cause, Cause::Command(..));
+            self.runners.values_mut().for_each(|runner| runner.is_overridden = is_command);
+        }
+        let is_due = !self.has_attempt() && self.takeover_at.take_if(|at| timer.is_due(*at)).is_some();
+        let (is_on, was_on) = (self.intent.action.level().is_on(), self.driver.on_since.is_some());
+        for runner in self.runners.values_mut().filter(|runner| has_ended || is_due && runner.is_threshold())
+        {
+            runner.is_overridden = false;
+            if is_on || runner.value == Some(true) {
+                // After a timed "on", outputs with safety settings go off as promised.
+                (runner.value, runner.was_known, runner.is_requested) = (None, false, !was_on);
+            }
+        }
+    }
+
+    pub(super) fn progress(&self) -> BTreeMap<String, Progress> {
+        let progress = |(part, runner): (&Part, &Runner)| {
+            let mut progress = runner.progress.clone();
+            let differs = runner.value == Some(!self.wanted().is_on()) && self.rules.pulse.is_none();
+            if differs && progress.note.is_empty() {
+                progress.note = match self.cause() {
+                    Cause::Start(_) | Cause::Deadline => NO_CATCH_UP.to_owned(),
+                    Cause::Automation(own) if own == part => NO_CATCH_UP.to_owned(),
+                    cause => format!("overridden by {}", cause.name()),
+                };
+            }
+            (part.source(), progress)
+        };
+        self.runners.iter().filter(|(_, runner)| !runner.progress.wants.is_empty()).map(progress).collect()
+    }
+}
+
+impl Controller {
+    pub fn has_schedules(&self) -> bool {
+        self.outputs().any(|output| output.runners.contains_key(&Part::Schedule))
+    }
+
+    /// Call this before each `poll`, so that a jump of the clock is noticed.
+    pub fn set_wall_clock(&mut self, clock: WallClock) {
+        if let (WallClock::Trusted(before_ms, before), WallClock::Trusted(zero_ms, calendar)) =
+            (&self.inputs.clock, &clock)
+            && before_ms.abs_diff(*zero_ms) < CLOCK_STEP_MS
+            && before == calendar
+        {
+            return;
+        }
+        self.inputs.clock = clock;
+        for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
+            output.runners.values_mut().for_each(|runner| runner.is_planned = false);
+        }
+    }
+
+    /// Brings the readings of this board's own devices up to date, and forgets those that no automation needs.
+    pub(super) fn read_inputs(&mut self) {
+        let runners = self.outputs().flat_map(|output| &output.runners);
+        let reading = |name: &DeviceName| match self.devices.get(&name.name) {
+            _ if name.board != self.config.board => self.inputs.readings.get(name).copied(),
+            Some(device) => device.reading(),
+            None => Some(Reading::Unknown),
+        };
+        let names = runners.flat_map(|(part, runner)| runner.automation.inputs(part));
+        self.inputs.readings = names.filter_map(|name| Some((name.clone(), reading(name)?))).collect();
+    }
+}

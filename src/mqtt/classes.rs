@@ -1,0 +1,76 @@
+//! What a device is in Home Assistant: the values of the setting `class`, and the class that a unit implies.
+
+const OUTPUTS: [&str; 4] = ["light", "fan", "outlet", "switch"];
+
+const INPUTS: [&str; 16] = [
+    "door",
+    "garage_door",
+    "window",
+    "opening",
+    "motion",
+    "occupancy",
+    "presence",
+    "moisture",
+    "smoke",
+    "gas",
+    "power",
+    "running",
+    "problem",
+    "tamper",
+    "vibration",
+    "light",
+];
+
+/// The classes of sensors with the units that Home Assistant accepts for them. It rejects an entity with another unit.
+/// Without the setting `class`, a sensor gets the first class that has its unit.
+const SENSORS: [(&str, &[&str]); 16] = [
+    ("temperature", &["°C", "°F", "K"]),
+    ("pressure", &["Pa", "hPa", "kPa", "bar", "mbar", "psi"]),
+    ("illuminance", &["lx"]),
+    ("voltage", &["V", "mV"]),
+    ("current", &["A", "mA"]),
+    ("power", &["W", "kW"]),
+    ("energy", &["Wh", "kWh", "MWh"]),
+    ("frequency", &["Hz"]),
+    ("water", &["L", "m³", "gal", "ft³"]),
+    // The units of the following classes are ambiguous.
+    ("gas", &["L", "m³", "ft³"]),
+    ("humidity", &["%"]),
+    ("moisture", &["%"]),
+    ("battery", &["%"]),
+    ("carbon_dioxide", &["ppm"]),
+    ("distance", &["mm", "cm", "m"]),
+    ("precipitation", &["mm", "cm", "in"]),
+];
+const IMPLIED: usize = 9;
+
+/// The values that `class` can have.
+pub fn classes(is_output: bool, is_sensor: bool) -> impl Iterator<Item = &'static str> {
+    let others: &[&str] = match (is_output, is_sensor) {
+        (true, _) => &OUTPUTS,
+        (false, false) => &INPUTS,
+        (false, true) => &[],
+    };
+    others.iter().copied().chain(SENSORS.iter().filter(move |_| is_sensor).map(|(class, _)| *class))
+}
+
+/// The units that a sensor of this class can have. Empty for other classes.
+pub fn units_of(class: &str) -> &'static [&'static str] {
+    SENSORS.iter().find(|(name, _)| *name == class).map_or(&[], |(_, units)| units)
+}
+
+/// Returns a sensor's `device_class`, if it has one, and its `state_class`.
+pub(super) fn of_sensor<'a>(
+    class: &'a str,
+    unit: &str,
+    line: &str,
+    is_counter: bool,
+) -> (Option<&'a str>, &'static str) {
+    let named = ["humidity", "distance"].into_iter().find(|class| line.ends_with(&format!("/{class}")));
+    // A volume that is not counted is more likely the content of a tank.
+    let implied =
+        SENSORS[..IMPLIED].iter().map(|(class, _)| *class).filter(|class| *class != "water" || is_counter);
+    let class = [class].into_iter().chain(named).chain(implied).find(|class| units_of(class).contains(&unit));
+    let is_total = is_counter || matches!(class, Some("energy" | "water" | "gas"));
+    (class, if is_total { "total_increasing" } else { "measurement" })
+}

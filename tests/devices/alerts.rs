@@ -1,0 +1,96 @@
+//! `on-alert` on three boards. The program appends each alert to a file that all of them share.
+
+use std::{fs, path::PathBuf, time::Duration};
+
+use super::recipes::write_script;
+use crate::support::{cluster::Cluster, server::skip_on_etcd, wait::until_ok};
+
+const SENDER: &str = "solder/alerts/sender";
+
+/// With real durations, a takeover and an alert take two minutes.
+const TIMEOUT: Duration = Duration::from_secs(240);
+
+struct Site {
+    cluster: Cluster,
+    log: PathBuf,
+}
+
+impl Site {
+    /// The program fails on a board that has a file `broken`.
+    fn start() -> Site {
+        let mut cluster = Cluster::of(3);
+        let log = cluster.home(0).join("alerts");
+        for at in cluster.all() {
+            let (program, broken) = (cluster.home(at).join("notify"), cluster.home(at).join("broken"));
+            let line =
+                "$SOLDER_ALERT_STATE $SOLDER_ALERT_CODE $SOLDER_ALERT_SUBJECT from $SOLDER_ALERT_BOARD";
+            write_script(
+                &program,
+                &format!(
+                    "#!/bin/sh\ntest ! -e {} && echo \"{line}\" >> {}\n",
+                    broken.display(),
+                    log.display()
+                ),
+            );
+            cluster.set_environment(at, "SOLDER_ON_ALERT", &program.display().to_string());
+            cluster.stop(at);
+            cluster.start(at);
+            cluster.wait_until_serving(at);
+        }
+        Site { cluster, log }
+    }
+
+    fn sender(&self, ask: usize) -> usize {
+        until_ok(TIMEOUT, || {
+            let rows =
+                self.cluster.client(ask).get(SENDER.as_bytes()).map_err(|error| format!("{error:?}"))?.rows;
+            rows.first().map(|row| usize::from(row.value[1] - b'0')).ok_or("there is no sender".to_owned())
+        })
+    }
+
+    /// Waits for this many alerts that contain the text. A busy machine may add others, such as a slow disk.
+    fn alerts(&self, text: &str, count: usize) -> Vec<String> {
+        until_ok(TIMEOUT, || {
+            let all = fs::read_to_string(&self.log).unwrap_or_default();
+            let found = Vec::from_iter(all.lines().filter(|line| line.contains(text)).map(str::to_owned));
+            if found.len() >= count { Ok(found) } else { Err(all) }
+        })
+    }
+}
+
+#[test]
+fn each_alert_is_sent_once_although_its_sender_fails() {
+    if skip_on_etcd() {
+        return;
+    }
+    let mut site = Site::start();
+    let first = site.sender(0);
+    site.cluster.kill(first);
+    let about = format!("board-offline m{first} ");
+    let fired = site.alerts(&about, 1);
+    let second = site.sender((first + 1) % 3);
+    assert_eq!(fired, [format!("firing {about}from m{second}")]);
+
+    // The board that has sent the alert cannot send its end.
+    fs::write(site.cluster.home(second).join("broken"), "").expect("free space");
+    site.cluster.start(first);
+    let both = site.alerts(&about, 2);
+    assert!(
+        both.len() == 2 && both[1].starts_with("resolved") && !both[1].ends_with(&format!("m{second}")),
+        "{both:?}"
+    );
+    assert!(site.cluster.log(second).contains("cannot send an alert"));
+}
+
+#[test]
+fn a_board_without_a_quorum_reports_that_itself() {
+    if skip_on_etcd() {
+        return;
+    }
+    let mut site = Site::start();
+    let alone = (site.sender(0) + 1) % 3;
+    site.cluster.all_but(alone).into_iter().for_each(|at| site.cluster.kill(at));
+    assert_eq!(site.alerts("no-quorum", 1), [format!("firing no-quorum cluster from m{alone}")]);
+    site.cluster.all_but(alone).into_iter().for_each(|at| site.cluster.start(at));
+    assert_eq!(site.alerts("no-quorum", 2)[1..], [format!("resolved no-quorum cluster from m{alone}")]);
+}

@@ -1,0 +1,83 @@
+#!/usr/bin/env bash
+# Tests the clock of schedules and the alert program under the packaged systemd units, whose sandbox forbids adjtimex.
+#
+# Usage: tests/system/automations.sh PACKAGE.deb
+#
+# Requires root. The machine is a container run by tests/tools/debian-host. It shares the host's clock, so the test hides the
+# host's RTC, and replaces systemd-timedated's view of the kernel.
+set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+package=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+require_root
+require_programs gcc
+# shellcheck source=tests/system/machines.sh
+source tests/system/machines.sh
+porch=auto-porch
+boards=("$porch")
+work=$(mktemp -d)
+trap '"$host" rm $porch >/dev/null 2>&1; rm -rf "$work"' EXIT
+
+# With this library, the kernel seems synchronized once /run/chrony-synchronized exists.
+gcc -shared -fPIC -o "$work/kernel.so" -x c - <<'C'
+#include <sys/timex.h>
+#include <unistd.h>
+int adjtimex(struct timex *state) {
+    state->maxerror = access("/run/chrony-synchronized", F_OK) == 0 ? 1000 : 16000000;
+    return 0;
+}
+C
+
+"$host" rm $porch >/dev/null 2>&1 || true
+"$host" up $porch >/dev/null
+"$host" push $porch "$package" /root/solder.deb
+"$host" push $porch "$work/kernel.so" /usr/local/lib/kernel.so
+on $porch sh -e <<'SETUP'
+chmod 644 /usr/local/lib/kernel.so
+mkdir -p /etc/systemd/system/systemd-timedated.service.d
+printf '[Service]\nEnvironment=LD_PRELOAD=/usr/local/lib/kernel.so\n' >/etc/systemd/system/systemd-timedated.service.d/test.conf
+[ ! -d /sys/class/rtc ] || mount -t tmpfs none /sys/class/rtc
+date -u '+%Y-%m-%d %H:%M:%S' >/etc/fake-hwclock.data
+install -m 666 /dev/null /var/log/alerts
+printf '#!/bin/sh\necho "$SOLDER_ALERT_STATE $SOLDER_ALERT_CODE as $(id -un)" >>/var/log/alerts\n' >/usr/local/bin/notify
+chmod 755 /usr/local/bin/notify
+SETUP
+install $porch
+on $porch sh -e <<'SETUP'
+sed -i 's|^gpio = .*|gpio = "simulated"\non-alert = "/usr/local/bin/notify"|' /etc/solder/solder.toml
+printf '[devices.lamp]\nline = "GPIO17"\ndirection = "output"\n' >>/etc/solder/solder.toml
+systemctl restart solder
+SETUP
+expect ProtectClock=yes $porch systemctl show solder -p ProtectClock
+
+lamp_is() { soon "<$1>" $porch sh -c "echo \"<\$(solder gpio get $porch/lamp)>\""; }
+
+restart_without_time() {
+    on $porch sh -c 'rm -f /run/chrony-synchronized /run/systemd/timesync/synchronized && systemctl restart solder'
+    soon clock-not-set $porch solder status
+    lamp_is off
+}
+
+lamp_is off
+expect "the schedule switches" $porch solder gpio schedule $porch/lamp --from 00:00 --to 24:00
+soon clock-not-set $porch solder status
+lamp_is off
+soon "firing clock-not-set as solder" $porch cat /var/log/alerts
+
+say "chrony synchronizes the clock"
+on $porch touch /run/chrony-synchronized
+lamp_is on
+soon "resolved clock-not-set" $porch cat /var/log/alerts
+
+say "systemd-timesyncd synchronizes the clock"
+restart_without_time
+on $porch sh -c 'mkdir -p /run/systemd/timesync && touch /run/systemd/timesync/synchronized'
+lamp_is on
+
+say "the board has an RTC"
+restart_without_time
+on $porch sh -ec 'mount -t tmpfs none /sys/class && mkdir -p /sys/class/rtc/rtc0 && date +%s >/sys/class/rtc/rtc0/since_epoch'
+on $porch systemctl restart solder
+lamp_is on
+say "passed"

@@ -1,0 +1,130 @@
+#!/usr/bin/env bash
+# Tests automations on emulated boards with a real kernel. A sensor on one board switches a GPIO line on another, while each
+# of the two loses power in turn. A schedule relies on the emulated RTC, and a counter gets pulses from a kernel GPIO line.
+#
+# Usage: tests/system/thermostat.sh ARM64_BINARY
+#
+# The kernel has no sensor drivers. So the hwmon chip is a directory mounted in /sys/class, with another number after each boot.
+# Its value is an attribute of the kernel: the level of GPIO9, which reads as 19 or 22 degrees.
+# CUTS sets the number of power cuts of each board (default: 3). The boards are run by tests/tools/board-vm.
+set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+binary=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+require_programs aarch64-linux-gnu-gcc mkfs.ext4
+vm=tests/tools/board-vm
+boards=(hall cellar shed)
+boots=0
+
+say() { printf '%4ds  %s\n' "$SECONDS" "$*"; }
+fail() {
+    say "FAILED: $*"
+    for board in "${boards[@]}"; do
+        echo "== $board"
+        "$vm" log "$board" | grep -v '^\[' | tail -n 20
+    done
+    exit 1
+}
+trap '"$vm" rm "${boards[@]}" >/dev/null 2>&1 || true' EXIT
+
+on() {
+    local board=$1
+    shift
+    "$vm" exec "$board" -- "$@"
+}
+
+# soon TEXT BOARD COMMAND...: repeats a command until it prints the text.
+soon() {
+    local text=$1 end=$((SECONDS + 180))
+    shift
+    until [[ $(on "$@" 2>&1) == *"$text"* ]]; do
+        [ "$SECONDS" -lt "$end" ] || fail "$*: no \"$text\""
+        sleep 0.2
+    done
+}
+
+heater_is() { "$vm" gpio cellar wait 6 "$1" --timeout 180 || fail "the heater's line is not $1"; }
+
+set_warm() { "$vm" gpio hall set-pull 9 "$1"; }
+
+serve() {
+    if [ "$1" = hall ]; then
+        boots=$((boots + 1))
+        on hall sh -ec "mount -t tmpfs none /sys/class; mkdir -p /sys/class/hwmon/hwmon$boots; cd /sys/class/hwmon/hwmon$boots
+            echo lm75 >name; ln -s /sys/devices/platform/gpio-sim.0/gpiochip0/sim_gpio9/value temp1_input"
+    fi
+    "$vm" exec -d "$1" -- solder serve --data-dir /var/lib/solder --config-file /var/lib/solder.toml --name "$@" >/dev/null
+}
+
+configure() { on "$1" sh -c "printf '%s\n' '$2' >/var/lib/solder.toml; sync"; }
+
+"$vm" rm "${boards[@]}" >/dev/null 2>&1 || true
+for board in "${boards[@]}"; do
+    "$vm" up "$board" --write-log --clock now --bin "$binary" >/dev/null
+done
+configure hall '[devices.temp]
+sensor = "lm75/temperature"
+scale = 3000
+offset = 19
+interval = "1s"'
+configure cellar '[devices.heater]
+line = "GPIO6"
+direction = "output"
+[devices.lamp]
+line = "GPIO7"
+direction = "output"'
+configure shed '[devices.meter]
+line = "GPIO5"
+counter = true'
+
+serve hall
+soon OK hall solder put ready yes
+url=$(on hall solder invite 2>/dev/null | grep -o 'https\?://[^ ]*' | head -n 1)
+serve cellar --discovery "$url"
+serve shed --discovery "$url"
+soon 3 hall sh -c "solder member list | grep -c ', false'"
+soon "Sensors found on hall: lm75/temperature" shed solder gpio list
+soon "hall/temp switches" hall solder gpio wire hall/temp cellar/heater --below 20 --until 21
+on hall solder gpio schedule cellar/lamp --from 00:00 --to 24:00
+heater_is 1
+set_warm 1
+heater_is 0
+set_warm 0
+heater_is 1
+say "hall's sensor switches cellar's heater"
+
+for seed in $(seq "${CUTS:-3}"); do
+    "$vm" powercut hall --lose-unflushed --seed "$seed"
+    cut=$SECONDS
+    heater_is 0
+    say "hall has lost power, and the heater went off after $((SECONDS - cut)) s"
+    "$vm" up hall >/dev/null
+    serve hall
+    heater_is 1
+
+    "$vm" powercut cellar --lose-unflushed --seed "$seed"
+    is_warm=$((seed % 2))
+    set_warm "$is_warm"
+    soon $((19 + 3 * is_warm)) hall solder gpio get hall/temp
+    "$vm" up cellar >/dev/null
+    serve cellar
+    "$vm" gpio cellar wait 7 1 --timeout 180 || fail "the schedule does not trust the RTC"
+    if [ "$is_warm" = 1 ]; then
+        soon "off until 20" cellar solder gpio automations
+        on cellar solder get devices/cellar/heater/info | grep -q '"changes":0' || fail "the heater came on in a warm room"
+        set_warm 0
+    fi
+    heater_is 1
+    say "cellar has lost power, and continues with the state that applies now"
+done
+
+# shellcheck disable=SC2016 # the board's shell expands these
+on shed sh -c 'for _ in $(seq 3000); do for pull in up down; do echo pull-$pull >$0; done; done' \
+    /sys/devices/platform/gpio-sim.0/gpiochip0/sim_gpio5/pull
+soon '"state":"3000"' hall solder gpio get shed/meter -w json
+"$vm" powercut shed --lose-unflushed --seed 1
+"$vm" up shed >/dev/null
+serve shed
+soon '"state":"3000"' shed solder gpio get shed/meter -w json
+say "shed has counted a burst of 3000 pulses, and kept the count through a power cut"
