@@ -281,6 +281,7 @@ fn flags_that_the_pages_name_exist() {
         [
             "cargo ",
             "cross ",
+            "exec curl ",
             "Start etcd with",
             "from etcd's",
             "docker ",

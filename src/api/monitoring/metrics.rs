@@ -46,13 +46,17 @@ pub(in crate::api) async fn handle(
     #[cfg(feature = "gpio")]
     if let Some(devices) = api.devices.as_ref().and_then(|view| view.own()) {
         page.devices(devices.reported());
-        if let Ok(readable) = crate::api::rest::devices::Readable::of(api, caller).await {
-            let (board, mut reports) = (api.member.name(), devices.reports().await);
-            reports.retain(|name, report| {
-                !report.device.line.is_empty() && readable.has(api, &format!("{board}/{name}"))
-            });
-            page.device_states(&board, &reports);
+        let (board, mut readable) = (api.member.name(), Vec::new());
+        for (name, report) in devices.reports().await {
+            let need =
+                crate::auth::Need::Read(KeyRange::single(format!("devices/{board}/{name}").as_bytes()));
+            if !report.device.line.is_empty()
+                && api.authorize(caller, crate::api::rights::Needs::of(need)).await.is_ok()
+            {
+                readable.push((name, report));
+            }
         }
+        page.device_states(&board, &readable);
     }
     page.process(&Process::look());
     if let Some(wear) = api.wear.wear() {
@@ -109,11 +113,7 @@ impl Page {
     }
 
     #[cfg(feature = "gpio")]
-    fn device_states(
-        &mut self,
-        board: &str,
-        reports: &std::collections::BTreeMap<String, crate::device::Report>,
-    ) {
+    fn device_states(&mut self, board: &str, reports: &[(String, crate::device::Report)]) {
         use crate::device::{Level, Report, UNKNOWN};
         let of = |value: fn(&Report) -> Option<f64>| {
             reports.iter().filter_map(move |(name, report)| {

@@ -21,7 +21,7 @@ const CHANGES_EVERY: Duration = Duration::from_secs(10);
 const QUARTER_S: i64 = 900;
 const DAY_S: i64 = 86_400;
 
-/// The service is only for the demo, so it is not announced. Its clock is that of a desktop.
+/// The service is simulated, so it is not announced. The clock is that of a desktop, so it is trusted.
 const EVERYWHERE: &str = "location = \"51.48, 0\"\ntrust-clock = true\nno-mdns = true\ndns = \"off\"\n\n\
      [devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n\n[devices.button]\nline = \"GPIO27\"\n";
 
@@ -93,8 +93,8 @@ const AUTOMATIONS: [(usize, &str, &str); 2] = [
     (1, "devices/n1/worktop/schedule", "06:30 to sunrise on mon-fri; sunset-30m to 23:00"),
 ];
 
-/// The config file of a board whose web UI has this port.
-pub(super) fn settings(dir: &Path, board: usize, port: u16) -> String {
+/// The config file of a board.
+pub(super) fn settings(dir: &Path, board: usize) -> String {
     let more = BOARDS.get(board).map(|one| {
         let file = toml::Value::String(sensor(dir, board).display().to_string());
         format!(
@@ -102,10 +102,7 @@ pub(super) fn settings(dir: &Path, board: usize, port: u16) -> String {
             one.settings
         )
     });
-    format!(
-        "{EVERYWHERE}\n[service.dashboard]\naddress = \"127.0.0.1\"\nport = {port}\n{}",
-        more.unwrap_or_default()
-    )
+    format!("{EVERYWHERE}\n[service.music]\nport = 6600\ncheck = \"off\"\n{}", more.unwrap_or_default())
 }
 
 /// The keys that name and automate the devices of the boards.

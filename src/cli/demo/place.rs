@@ -58,10 +58,7 @@ impl Place {
         use super::house;
         house::weather(&self.dir, self.members())?;
         for number in 0..self.members() {
-            fs::write(
-                self.dir.join(settings_file(number)),
-                house::settings(&self.dir, number, self.ports[number][0]),
-            )?;
+            fs::write(self.dir.join(settings_file(number)), house::settings(&self.dir, number))?;
         }
         Ok(())
     }

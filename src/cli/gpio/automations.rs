@@ -328,6 +328,18 @@ impl Key {
             ));
         }
         Output::new().line(format_args!("{source} switches {output}: {text}"));
+        let has_both = overview.devices.get(&output.to_string()).is_some_and(|state| {
+            wire.is_none()
+                && state
+                    .progress
+                    .keys()
+                    .any(|other| (Part::of_source(other) == Part::Schedule) != (self.part == Part::Schedule))
+        });
+        if has_both && !automation.is_paused {
+            tell!(
+                "{output} has a schedule and a threshold. The threshold takes over an hour after each change of the schedule."
+            );
+        }
         if wire.is_some_and(|wire| wire.trigger == Trigger::Follow && wire.if_unknown.is_none())
             && !is_momentary
             && !automation.is_paused

@@ -71,6 +71,21 @@ fn three_serve_one_dies_and_all_end_with_ctrl_c() {
         None => Err(Trouble::Unsent("no lamp yet".into())),
     };
     assert_eq!(Client::new(endpoints[0]).until(patience, is_there), b"off");
+    for (key, text) in [
+        ("devices/n1/worktop/info", r#""schedule":{"wants""#),
+        ("devices/n2/heater/info", r#""n2/temperature":{"wants""#),
+        ("services/music/n3", "6600"),
+    ] {
+        let has_text = |client: &mut Client| {
+            let found = client
+                .get(key.as_bytes())?
+                .rows
+                .pop()
+                .filter(|row| String::from_utf8_lossy(&row.value).contains(text));
+            found.ok_or_else(|| Trouble::Unsent(format!("{key} lacks {text}")))
+        };
+        Client::new(endpoints[0]).until(patience, has_text);
+    }
     let last = demo.until("is killed").pop().expect("a line");
     let pid = last.split_once("processes ").and_then(|(_, rest)| rest.split([',', ' ']).next());
     let pid = pid.and_then(|pid| Pid::from_raw(pid.parse().ok()?)).expect("a process");
