@@ -143,6 +143,11 @@ impl Bus {
         Ok(answer.body().u32()? != 0)
     }
 
+    /// Starts a service unless it is running. Other calls never do that.
+    pub async fn start(&mut self, name: &str) -> Result<(), Error> {
+        self.call(of_bus("StartServiceByName"), Body::default().text(name).u32(0)).await.map(drop)
+    }
+
     pub async fn call(&mut self, method: Method<'_>, body: Body) -> Result<Message, Error> {
         self.serial += 1;
         let (message, serial) = (encode_call(self.serial, method, &body), self.serial);

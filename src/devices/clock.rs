@@ -123,7 +123,9 @@ async fn is_synchronized() -> bool {
         let (service, interface) = ("org.freedesktop.timedate1", "org.freedesktop.DBus.Properties");
         let method = Method { service, path: "/org/freedesktop/timedate1", interface, name: "Get" };
         let body = Body::default().text(service).text("NTPSynchronized");
-        Bus::open().await.ok()?.call(method, body).await.ok()?.body().any_bool().ok()
+        let mut bus = Bus::open().await.ok()?;
+        bus.start(service).await.ok()?;
+        bus.call(method, body).await.ok()?.body().any_bool().ok()
     };
     match kernel_is_synchronized() {
         Some(is_synchronized) => is_synchronized,
