@@ -51,7 +51,7 @@ impl Use {
 }
 
 /// Starts the boards, lets them rest, and prints what each costs meanwhile.
-fn idle(what: &str, settings: &str) -> (Cluster, TempDir, std::net::SocketAddr) {
+fn idle(what: &str, settings: &str, keys: &[(String, &str)]) -> (Cluster, TempDir, std::net::SocketAddr) {
     let (mut cluster, folder, lines) =
         (Cluster::of(3), TempDir::new().expect("a temporary directory"), free_address());
     let file = folder.path().join("solder.toml");
@@ -64,6 +64,7 @@ fn idle(what: &str, settings: &str) -> (Cluster, TempDir, std::net::SocketAddr) 
         cluster.stop(place);
         cluster.start(place);
     }
+    keys.iter().for_each(|(key, value)| cluster.put(cluster.leader(), key, value));
     cluster.leader();
     thread::sleep(SETTLING);
     let before = Use::of(&cluster);
@@ -81,13 +82,24 @@ fn idle(what: &str, settings: &str) -> (Cluster, TempDir, std::net::SocketAddr) 
 #[test]
 #[ignore = "prints figures"]
 fn what_devices_cost() {
-    drop(idle("without devices", ""));
+    drop(idle("without devices", "", &[]));
     let mut settings = "gpio = \"simulated\"\n".to_owned();
     for line in 0..DEVICES {
         write!(settings, "[devices.lamp{line}]\nline = \"GPIO{line}\"\ndirection = \"output\"\n")
             .expect("memory");
     }
-    let (cluster, _folder, lines) = idle("with ten outputs", &settings);
+    let automations = (0..3 * DEVICES).flat_map(|number| {
+        let (board, lamp) = (number / DEVICES, number % DEVICES);
+        let key = |part: &str| format!("devices/m{board}/lamp{lamp}/{part}");
+        [
+            (key("schedule"), "sunset to 23:00"),
+            (key(&format!("wire/m{}/temp", (board + 1) % 3)), "below 1 until 2"),
+        ]
+    });
+    let sensor = "[devices.temp]\nsensor = \"/proc/sys/kernel/pid_max\"\n";
+    let automated = format!("location = \"51, 0\"\ntrust-clock = true\n{settings}{sensor}");
+    drop(idle("with ten outputs, a sensor and 20 automations", &automated, &Vec::from_iter(automations)));
+    let (cluster, _folder, lines) = idle("with ten outputs", &settings, &[]);
     is(&cluster, "devices/m0/lamp0", "off");
 
     until("pigpio's protocol is served", || TcpStream::connect(lines).is_ok());

@@ -138,6 +138,9 @@ impl Alerts {
             let Ok(overview) = collect(&self.api, &Caller::Open, is_sender).await else { return false };
             present = reported(&overview);
             present.retain(|condition| condition.needs_attention() && !condition.is(ALERT_FAILED));
+        } else {
+            // This board cannot tell now whether other conditions have ended.
+            present.extend(self.sent.iter().filter(|condition| !condition.blocks_writes()).cloned());
         }
         let due = self.tracker.due(started.elapsed(), &present, &self.sent);
         if due.is_empty() {
