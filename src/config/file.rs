@@ -30,7 +30,8 @@ pub(super) struct Table {
     pub(super) name: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub(super) enum Kind {
     Device,
     Service,
@@ -86,11 +87,7 @@ impl Section<'_> {
     /// The same with the line of one entry.
     pub(super) fn wrong_at(&self, entry: Option<&Entry>, what: impl fmt::Display) -> String {
         let line = entry.or(self.entries.first().copied()).map_or(0, |entry| entry.line);
-        let kind = match self.kind {
-            Kind::Device => "device",
-            Kind::Service => "service",
-        };
-        format!("{}: line {line}: {kind} {}: {what}", self.path.display(), self.name)
+        format!("{}: line {line}: {} {}: {what}", self.path.display(), self.kind, self.name)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Settings as written: for each key the text that counts, and its source.
 
-use std::{collections::BTreeMap, fmt, fs, io::ErrorKind, path::PathBuf};
+use std::{collections::BTreeMap, fs, io::ErrorKind, path::PathBuf};
 
 use super::{
     Flags, Profile, Surroundings,
@@ -12,12 +12,17 @@ use super::{
 use crate::input;
 
 /// The source of a value.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub(super) enum Source {
+    #[display("default")]
     Default,
+    #[display("board {name}")]
     Profile { name: String },
+    #[display("{} line {line}", path.display())]
     File { path: PathBuf, line: usize },
+    #[display("{name}")]
     Variable { name: String },
+    #[display("--{name}")]
     Flag { name: &'static str },
 }
 
@@ -30,18 +35,6 @@ impl Source {
             Source::File { path, line } => format!("{}: line {line}: {key}", path.display()),
             Source::Variable { name } => name.clone(),
             Source::Flag { name } => format!("--{name}"),
-        }
-    }
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Source::Default => f.write_str("default"),
-            Source::Profile { name } => write!(f, "board {name}"),
-            Source::File { path, line } => write!(f, "{} line {line}", path.display()),
-            Source::Variable { name } => f.write_str(name),
-            Source::Flag { name } => write!(f, "--{name}"),
         }
     }
 }

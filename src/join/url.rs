@@ -12,8 +12,6 @@
 //!
 //! Like any fragment of a URL, the part behind `#` is never sent.
 
-use std::fmt;
-
 use crate::{
     client::Endpoint,
     input,
@@ -31,13 +29,15 @@ pub(super) const PIN_BYTES: usize = 32;
 /// A cluster has fewer voters than this, so more hosts do not help.
 const HOSTS_MAX: usize = 16;
 
-/// See the module.
-#[derive(Clone, PartialEq, Eq)]
+/// See the module. `Debug` leaves out the secret.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 pub struct JoinUrl {
     pub way: Way,
     pub token: String,
+    #[debug(skip)]
     pub secret: [u8; 16],
     /// The URL has no secret of its own: the token serves as one, and every service on the way has seen it.
+    #[debug(skip)]
     pub is_open: bool,
 }
 
@@ -51,13 +51,6 @@ pub enum Way {
     Neighbours { pin: Bytes },
     /// No cluster to join: other boards in the local network find this one.
     Here,
-}
-
-/// Leaves out the secret.
-impl fmt::Debug for JoinUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("JoinUrl").field("way", &self.way).field("token", &self.token).finish_non_exhaustive()
-    }
 }
 
 impl JoinUrl {

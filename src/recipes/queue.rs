@@ -28,17 +28,12 @@ pub struct Place {
 }
 
 /// Why a place never gets its turn.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
 pub enum Gone {
     /// The key was deleted, or its lease has ended.
     Key,
+    #[from]
     Error(Error),
-}
-
-impl From<Error> for Gone {
-    fn from(error: Error) -> Gone {
-        Gone::Error(error)
-    }
 }
 
 impl Place {

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fmt,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     time::Duration,
@@ -91,22 +90,13 @@ pub enum Check {
 }
 
 /// What is wrong with a description.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{key}{}{what}", if key.is_empty() { "" } else { ": " })]
 pub struct Wrong {
     /// Empty: not a single key.
     pub key: String,
     /// A sentence.
     pub what: String,
-}
-
-impl fmt::Display for Wrong {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.key.is_empty() {
-            write!(out, "{}", self.what)
-        } else {
-            write!(out, "{}: {}", self.key, self.what)
-        }
-    }
 }
 
 impl Service {

@@ -1,6 +1,6 @@
 //! Collects changes, and writes them to the target in one transaction with the position.
 
-use std::{cell::Cell, collections::BTreeMap, fmt, mem};
+use std::{cell::Cell, collections::BTreeMap, mem};
 
 use super::{
     At as _, Halt, Route, is_copied,
@@ -29,16 +29,11 @@ pub(super) fn fits_transaction(changes: usize, bytes: usize) -> bool {
     changes <= CHANGES_MAX && bytes <= BYTES_MAX
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, derive_more::Display)]
+#[display("{written} written, {deleted} deleted")]
 pub(super) struct Counts {
     written: usize,
     deleted: usize,
-}
-
-impl fmt::Display for Counts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} written, {} deleted", self.written, self.deleted)
-    }
 }
 
 pub(super) struct Writer<'a> {

@@ -1,9 +1,6 @@
 //! What a template can read: `get`, `keys`, `services` and `self`.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use minijinja::{
     Environment, Error, ErrorKind, Value,
@@ -134,6 +131,8 @@ fn describe(board: &str, instance: &Instance) -> Option<Value> {
 }
 
 /// `self`: like the `/self` route, but with the keys of the revision that the template reads.
+#[derive(derive_more::Debug)]
+#[debug("self")]
 struct Own(Data);
 
 impl Own {
@@ -165,11 +164,5 @@ impl Object for Own {
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
         Enumerator::Str(Own::FIELDS)
-    }
-}
-
-impl fmt::Debug for Own {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("self")
     }
 }

@@ -1,11 +1,12 @@
 //! Why a member does not start.
 
-use std::{fmt, path::Path};
+use std::path::Path;
 
 use crate::{store::StoreError, types::Command, wal::WalError};
 
 /// Why a member does not start: one line with the problem, the file, and what to do.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct OpenError(pub(in crate::member) String);
 
 impl OpenError {
@@ -14,14 +15,6 @@ impl OpenError {
         OpenError(format!("{}: {what}", path.display()))
     }
 }
-
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for OpenError {}
 
 impl From<StoreError> for OpenError {
     fn from(error: StoreError) -> OpenError {

@@ -13,7 +13,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    fmt,
     future::poll_fn,
     mem,
     path::PathBuf,
@@ -65,7 +64,8 @@ const ANSWERS_BYTES_MAX: usize = 16 << 20;
 const EVENTS_BYTES_MAX: usize = 8 << 20;
 
 /// Why a member ended by itself: what happened to this board, and what to do.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
 pub struct Failure {
     pub why: String,
     /// It ends at each start, until an operator does what it says.
@@ -77,14 +77,6 @@ impl Failure {
         Failure { why, is_lasting: true }
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.why)
-    }
-}
-
-impl std::error::Error for Failure {}
 
 /// A request from another task of the main thread.
 pub(in crate::member) enum Ask {

@@ -38,14 +38,9 @@ impl WatchEvent {
 }
 
 /// A change that all of its watchers share.
-#[derive(Clone)]
+#[derive(Clone, derive_more::From)]
+#[from(WatchEvent)]
 pub struct SharedEvent(Rc<WatchEvent>);
-
-impl From<WatchEvent> for SharedEvent {
-    fn from(event: WatchEvent) -> SharedEvent {
-        SharedEvent(Rc::new(event))
-    }
-}
 
 impl SharedEvent {
     /// Some watcher has got memory for the event.

@@ -64,17 +64,12 @@ pub struct Invitee {
 }
 
 /// Why there is no invitation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
 pub enum InviteError {
     /// One line that says what to do.
     Refused(String),
+    #[from]
     Failed(Error),
-}
-
-impl From<Error> for InviteError {
-    fn from(error: Error) -> InviteError {
-        InviteError::Failed(error)
-    }
 }
 
 impl Member {

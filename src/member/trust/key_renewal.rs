@@ -31,17 +31,12 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(4);
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Why a key was not renewed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
 pub enum RenewalError {
     /// One line that says what to do.
     Refused(String),
+    #[from]
     Failed(Error),
-}
-
-impl From<Error> for RenewalError {
-    fn from(error: Error) -> RenewalError {
-        RenewalError::Failed(error)
-    }
 }
 
 impl Member {
