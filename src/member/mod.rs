@@ -33,6 +33,7 @@ mod board;
 mod cluster;
 mod engine;
 mod joining;
+mod own_lease;
 mod requests;
 mod startup;
 mod threads;
@@ -77,13 +78,13 @@ pub use self::{
         invitations::{Invitation, InviteError, Invited, Invitee},
         tokens::Role,
     },
+    own_lease::{LeaseNews, OwnLease},
     requests::{
         console::{SCHEME as CONSOLE, prove as prove_console, withdraw as withdraw_console},
         follow::{changes_after, changes_in},
         kv::Status,
         leases::TimeToLive,
         members::{Disk, is_peer_url},
-        own_lease::{LeaseNews, OwnLease},
         range::RangeReader,
         settings::{ClusterSettingsChange, MemberRole},
         snapshots::SnapshotReader,

@@ -9,13 +9,7 @@ use crate::{
     types::{Error, KeyRange, RangeRequest, Revision},
 };
 
-use super::{
-    range::RangeReader,
-    watches::{WatchId, WatchRequest, WatchStream},
-};
-
-/// The only watch on a stream of `Member::follow`.
-const FOLLOWED: WatchId = WatchId(0);
+use super::{range::RangeReader, watches::WatchRequest};
 
 /// What an agent holds in memory at once. Any client can write below the prefixes that agents read.
 const BYTES_MAX: u64 = 8 << 20;
@@ -48,19 +42,6 @@ impl Member {
         let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
         let reader = RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
         Ok(collect(reader, &range, |_| true).await?.0)
-    }
-
-    /// Like `read_here`, with a stream of all later changes.
-    pub async fn follow(&self, range: KeyRange) -> Result<(Vec<RevRecord>, WatchStream), Error> {
-        let (rows, revision) = self.read_here(range.clone()).await?;
-        Ok((rows, self.watch_after(range, revision)?))
-    }
-
-    /// A stream of the changes after this revision.
-    pub fn watch_after(&self, range: KeyRange, revision: Revision) -> Result<WatchStream, Error> {
-        let mut stream = self.watch_stream();
-        stream.create(FOLLOWED, changes_after(range, revision))?;
-        Ok(stream)
     }
 }
 

@@ -26,11 +26,6 @@ impl Member {
         self.engine.look(|core| core.is_current())
     }
 
-    /// Waits until `is_current` returns `wanted`.
-    pub async fn until_current(&self, wanted: bool) {
-        self.engine.until(|core| core.is_current() == wanted).await;
-    }
-
     /// Adds a condition of this board, or replaces the one with the same code.
     pub fn report(&self, condition: Condition) {
         self.engine.look(|core| core.health.reported.insert(condition.code.clone(), condition));

@@ -221,7 +221,7 @@ fn inner(outcome: Outcome) -> Outcome {
     }
 }
 
-pub(super) fn txn_of(outcome: Outcome) -> TxnOutcome {
+pub(in crate::member) fn txn_of(outcome: Outcome) -> TxnOutcome {
     match outcome {
         Outcome::Txn(txn) => txn,
         outcome => unreachable!("a transaction led to {outcome:?}"),

@@ -79,11 +79,6 @@ impl Member {
         self.engine.look(|core| core.leader().is_some())
     }
 
-    /// Waits until `has_leader` no longer returns `had`.
-    pub async fn leader_change(&self, had: bool) {
-        self.engine.until(|core| core.leader().is_some() != had).await;
-    }
-
     /// Waits until this member has not been current for three election timeouts, as etcd does for streams that require a leader.
     /// It polls, because thousands of streams may wait.
     pub async fn leader_lost(&self) {

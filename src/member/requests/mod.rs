@@ -12,7 +12,6 @@ pub(super) mod lost_majority;
 pub(super) mod members;
 pub(super) mod names;
 pub(super) mod own_keys;
-pub(super) mod own_lease;
 mod positions;
 pub(super) mod range;
 pub(super) mod reach;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::{
-    member::engine::handle::Member,
+    member::Cluster,
     signal::{Job, finished},
     types::{Error, LeaseId},
 };
@@ -13,7 +13,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// It sends and writes nothing by itself: its owner calls `start` whenever something is due.
 pub struct OwnLease {
-    member: Member,
+    cluster: Cluster,
     ttl: Duration,
     id: Option<LeaseId>,
     due: Instant,
@@ -31,8 +31,8 @@ pub enum LeaseNews {
 
 impl OwnLease {
     /// Its keys disappear this long after this board has.
-    pub fn new(member: Member, ttl: Duration) -> OwnLease {
-        OwnLease { member, ttl, id: None, due: Instant::now(), job: None }
+    pub fn new(cluster: Cluster, ttl: Duration) -> OwnLease {
+        OwnLease { cluster, ttl, id: None, due: Instant::now(), job: None }
     }
 
     pub fn id(&self) -> Option<LeaseId> {
@@ -42,8 +42,8 @@ impl OwnLease {
     /// Grants or renews the lease if that is due. Without a leader it would only fail.
     pub fn start(&mut self) {
         if self.job.is_none() && Instant::now() >= self.due {
-            let (member, id, ttl) = (self.member.clone(), self.id, self.ttl);
-            self.job = Some(Box::pin(async move { member.keep_lease(id, ttl).await }));
+            let (cluster, id, ttl) = (self.cluster.clone(), self.id, self.ttl);
+            self.job = Some(Box::pin(async move { cluster.keep_lease(id, ttl).await }));
         }
     }
 
@@ -79,15 +79,5 @@ impl OwnLease {
             self.id = None;
         }
         self.due = Instant::now() + RETRY;
-    }
-}
-
-impl Member {
-    /// Renews a lease, or grants a new one.
-    pub async fn keep_lease(&self, id: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
-        match id {
-            Some(id) => self.lease_keep_alive(id).await?.map(|_| id).ok_or(Error::LeaseNotFound),
-            None => Ok(self.lease_grant(LeaseId::NONE, ttl.as_secs() as i64).await?.0),
-        }
     }
 }
