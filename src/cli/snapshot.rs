@@ -135,11 +135,10 @@ fn restore(arguments: Restore) -> Result<(), Failure> {
     let copy = arguments.with_authority.then(|| ca_copy::beside(&arguments.file)).transpose()?;
     let how = member::Restoring {
         ca: copy.as_ref(),
-        inherited: None,
-        users: None,
         bump_revision: arguments.bump_revision,
         mark_compacted: arguments.mark_compacted,
         skip_hash_check: arguments.skip_hash_check,
+        ..member::Restoring::default()
     };
     let restored = member::restore(&arguments.file, &options, how).map_err(Failure::error)?;
     let directory = options.data_dir.display();

@@ -53,7 +53,7 @@ impl Value {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Written {
     /// Only keys that were set.
     values: BTreeMap<&'static str, Value>,
@@ -68,13 +68,8 @@ impl Written {
     /// Reads all sources from the lowest to the highest; each overrides those before it.
     pub(super) fn gather(flags: &Flags, surroundings: &Surroundings) -> Result<Written, String> {
         let given = Written::given(flags, surroundings);
-        let mut written = Written {
-            values: BTreeMap::new(),
-            role: flags.role,
-            profile: None,
-            tables: None,
-            warnings: [misspelt(surroundings), of_etcd(surroundings)].concat(),
-        };
+        let warnings = [misspelt(surroundings), of_etcd(surroundings)].concat();
+        let mut written = Written { role: flags.role, warnings, ..Written::default() };
         if let Some(path) = config_file(&given, surroundings)? {
             written.add_file(path)?;
         }

@@ -1,7 +1,7 @@
 //! A queue of keys below a name.
 
 use crate::{
-    member::{Applied, Member, RangeReader, WatchId, WatchNews, WatchRequest, WatchStream},
+    member::{Applied, Member, RangeReader, WatchId, WatchNews, WatchRequest, WatchStream, changes_after},
     store::RevRecord,
     types::{
         Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
@@ -199,14 +199,7 @@ async fn read(member: &Member, applied: &Applied) -> Result<RevRecord, Error> {
 
 /// Watches for the end of a key after this revision.
 fn deletion(key: &Bytes, revision: Revision) -> WatchRequest {
-    WatchRequest {
-        range: KeyRange::single(key.clone()),
-        start: revision.next(),
-        prev_kv: false,
-        no_put: true,
-        no_delete: false,
-        progress_notify: None,
-    }
+    WatchRequest { no_put: true, ..changes_after(KeyRange::single(key.clone()), revision) }
 }
 
 /// As Go writes it, with a minus before negative numbers.

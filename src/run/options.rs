@@ -53,7 +53,7 @@ pub fn member(settings: &Settings) -> member::Options {
         slow_request: settings.slow_request,
         reach: settings.reach.clone(),
         joining: settings.autopilot,
-        has_made_keys: |folder, hardware| drop(Origin::of_member(folder, hardware)),
+        has_made_keys: Some(|folder, hardware| drop(Origin::of_member(folder, hardware))),
         ..defaults
     }
 }

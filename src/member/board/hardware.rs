@@ -23,7 +23,7 @@ const NETWORK: &str = "/sys/class/net";
 const DRAWN: &str = "1";
 
 /// What distinguishes this board from others.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hardware(String);
 
 impl Hardware {

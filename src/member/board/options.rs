@@ -24,7 +24,8 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(in crate::member) const DEFAULT_NAME: &str = "default";
 pub(in crate::member) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
-#[derive(Clone, Debug)]
+/// Start from [`Options::new`]. `Default` only provides the empty fields for it.
+#[derive(Clone, Debug, Default)]
 pub struct Options {
     pub data_dir: PathBuf,
     pub name: String,
@@ -93,11 +94,11 @@ pub struct Options {
     pub founding_ttl_s: i64,
     pub hardware: Hardware,
     /// Called when this board has made keys in this folder, so that other code can add its files.
-    pub has_made_keys: fn(&Path, &Hardware),
+    pub has_made_keys: Option<fn(&Path, &Hardware)>,
 }
 
 /// See `Options::https`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Https {
     pub port: u16,
     /// SHA-256 of the CA certificate, if an administrator provides the certificates.
@@ -149,43 +150,27 @@ impl Options {
         Options {
             data_dir: data_dir.into(),
             name: DEFAULT_NAME.into(),
-            is_default_name: false,
-            host_name: None,
-            replaces: None,
-            has_devices: false,
             cluster_token: "etcd-cluster".into(),
             peer_urls: vec![DEFAULT_PEER_URL.into()],
-            start: Start::Alone,
-            force_new_cluster: false,
-            is_force_persistent: false,
             client_urls: vec!["http://localhost:2379".into()],
             https: Https { port: 2379, pin: None, policy: Default::default() },
             learners_max: 1,
-            autopilot: None,
             strict_reconfig: true,
             heartbeat: Duration::from_millis(100),
             election,
             request_timeout: REQUEST_TIMEOUT + 2 * election,
             quota_bytes: 2 << 30,
-            auto_compaction: None,
             flush_interval: Duration::from_secs(300),
             wal_segment_bytes: wal::Options::SEGMENT_BYTES,
-            store: store::Options::default(),
-            lmdb: store::LmdbOptions::default(),
             requests_max: 4096,
             queries_max: 1024,
             uncommitted_bytes_max: 8 << 20,
             unapplied_bytes_max: 8 << 20,
             tail_bytes_max: 1 << 20,
             slow_request: Duration::from_millis(100),
-            lease: lease::Options::default(),
-            bugs: Bugs::default(),
-            reach: None,
-            goes_by_keys: false,
-            joining: Autopilot::default(),
             founding_ttl_s: limits::DISCOVERY_TTL_S,
-            has_made_keys: |_, _| {},
             hardware: Hardware::here(),
+            ..Options::default()
         }
     }
 

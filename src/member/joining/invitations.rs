@@ -267,7 +267,9 @@ impl Member {
             let (hardware, has_made_keys) = (options.hardware.clone(), options.has_made_keys);
             move || {
                 let mut tls = BoardTls::make(&dir)?;
-                has_made_keys(&dir, &hardware);
+                if let Some(has_made_keys) = has_made_keys {
+                    has_made_keys(&dir, &hardware);
+                }
                 tls.found()?;
                 Ok::<_, String>((tls, place))
             }

@@ -81,6 +81,5 @@ pub fn changes_in(news: WatchNews) -> Option<Vec<SharedEvent>> {
 
 /// The changes of a range after this revision.
 pub fn changes_after(range: KeyRange, revision: Revision) -> WatchRequest {
-    let start = revision.next();
-    WatchRequest { range, start, prev_kv: false, no_put: false, no_delete: false, progress_notify: None }
+    WatchRequest { range, start: revision.next(), ..WatchRequest::default() }
 }

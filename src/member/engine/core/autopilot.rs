@@ -31,13 +31,12 @@ pub(in crate::member) const LEVEL: u32 = 2;
 const KEY_PATIENCE: Duration = Duration::from_secs(60);
 
 /// This member's state for autopilot.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Pilot {
     autopilot: Autopilot,
     /// The term in which this member leads.
     term: Option<Term>,
-    term_since: Instant,
-    begun: Instant,
+    term_since: Option<Instant>,
     looked_at: Option<Instant>,
     /// The first voters are being chosen, and no client uses the cluster yet.
     is_founding: bool,
@@ -62,24 +61,8 @@ pub(super) struct Pilot {
 
 impl Pilot {
     /// `was_voter`: the role that the disk holds, since the log may bring newer changes before the first tick.
-    pub(super) fn new(now: Instant, was_voter: bool) -> Pilot {
-        Pilot {
-            autopilot: Autopilot::default(),
-            term: None,
-            term_since: now,
-            begun: now,
-            looked_at: None,
-            is_founding: false,
-            whys: Vec::new(),
-            gives_key: false,
-            has_key: BTreeSet::new(),
-            keyless: Vec::new(),
-            keyless_since: BTreeMap::new(),
-            distinct: Vec::new(),
-            was_voter,
-            demoted_because: String::new(),
-            has_heard: false,
-        }
+    pub(super) fn new(was_voter: bool) -> Pilot {
+        Pilot { was_voter, ..Pilot::default() }
     }
 
     fn is_due(&self, now: Instant) -> bool {
@@ -89,7 +72,7 @@ impl Pilot {
     /// A leader starts afresh in each term.
     fn leads_in(&mut self, term: Option<Term>, now: Instant) {
         if self.term != term {
-            (self.term, self.term_since) = (term, now);
+            (self.term, self.term_since) = (term, Some(now));
             self.autopilot.begin_reign();
             self.looked_at = None;
             self.whys.clear();
@@ -135,14 +118,14 @@ impl Core {
         let is_reached = |id| id == node.id() || node.leader() == Some(id) || connected.contains(&id);
         let members: Vec<_> = node.membership().members().map(|id| (id, is_reached(id))).collect();
         self.autopilot.looked_at = Some(now);
-        self.autopilot.autopilot.notice(now.saturating_duration_since(self.autopilot.begun), members);
+        self.autopilot.autopilot.notice(now.saturating_duration_since(self.started_at), members);
     }
 
     fn look_at_members(&mut self, now: Instant) {
         self.autopilot.looked_at = Some(now);
         self.autopilot.is_founding |= self.member_table.cluster.forming > 0;
         let (me, sightings, settings) = (self.me(), self.sightings(now), self.autopilot_settings());
-        let since = now.saturating_duration_since(self.autopilot.begun);
+        let since = now.saturating_duration_since(self.started_at);
         let Advice { step, whys, keyless, tried, distinct } =
             self.autopilot.autopilot.look(since, &settings, me, &sightings);
         self.autopilot.whys = whys;
@@ -313,7 +296,8 @@ impl Core {
     /// This member leads for so short a time that the others may still answer.
     pub(in crate::member) fn leads_newly(&self) -> bool {
         let is_noticed = self.autopilot.term == self.leader_term();
-        self.is_leader() && (!is_noticed || self.autopilot.term_since.elapsed() < self.silence_max())
+        let is_recent = self.autopilot.term_since.is_some_and(|since| since.elapsed() < self.silence_max());
+        self.is_leader() && (!is_noticed || is_recent)
     }
 
     /// The reason for each member's role. `None`: this member does not lead.

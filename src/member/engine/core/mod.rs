@@ -134,6 +134,7 @@ pub(in crate::member) struct Core {
     pub(super) keys_to_check: Option<Revision>,
     /// This member was removed: since when it knows, and the message with which it ends.
     leaving: Option<(Instant, Failure)>,
+    started_at: Instant,
     last_beat: Instant,
     /// When the round trips were last read, which is as often as peers are pinged.
     last_look: Instant,
@@ -289,7 +290,7 @@ impl Core {
             outbox: Outbox::default(),
             digests: Digests::default(),
             transfers: Transfers::default(),
-            autopilot: Pilot::new(now, was_voter),
+            autopilot: Pilot::new(was_voter),
             connection_test: ConnectionTest::default(),
             health: health::Health::default(),
             reach_reports: ReachReports::default(),
@@ -300,6 +301,7 @@ impl Core {
             is_corrupt: false,
             keys_to_check: None,
             leaving: None,
+            started_at: now,
             last_beat: now,
             last_look: now,
             replica,
