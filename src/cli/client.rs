@@ -2,8 +2,6 @@
 
 use clap::Subcommand;
 
-#[cfg(feature = "gpio")]
-use super::gpio;
 use super::{
     Failure, Globals, Session, access, cluster, del, elect, endpoint, get, invite, lease, lock, ls, member,
     mirror, put, queue, render, service, snapshot, status, txn, users, watch,
@@ -108,7 +106,7 @@ pub(super) enum Command {
     /// Read and switch lamps, relays and buttons on any board.
     #[cfg(feature = "gpio")]
     #[command(subcommand)]
-    Gpio(gpio::Command),
+    Gpio(super::gpio::Command),
     /// Register services and find them by name.
     #[command(subcommand)]
     Service(service::Command),
@@ -171,7 +169,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::User(command) => users::user(command, session).await.map_err(advised),
         Command::Role(command) => users::role(command, session).await.map_err(advised),
         #[cfg(feature = "gpio")]
-        Command::Gpio(command) => gpio::run(command, session).await,
+        Command::Gpio(command) => super::gpio::run(command, session).await,
         Command::Service(command) => service::run(command, session).await,
         Command::MoveLeader(arguments) => cluster::move_leader(arguments, session).await,
         Command::Snapshot(command) => snapshot::run(command, session).await,

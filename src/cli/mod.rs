@@ -196,23 +196,13 @@ fn without_globals(command: clap::Command) -> clap::Command {
     let globals = command.get_arguments().filter(|argument| argument.is_global_set());
     let hidden: Vec<clap::Arg> = globals.map(|argument| argument.clone().hide(true)).collect();
     let hide = |command: clap::Command| command.args(&hidden);
-    [
-        "serve",
-        "join",
-        "restore",
-        "recover",
-        "login",
-        "logout",
-        "check-config",
-        "demo",
-        "wal",
-        "completion",
-        "man",
-    ]
-    .into_iter()
-    .chain(["run-device", "fail-safe"].into_iter().filter(|_| cfg!(feature = "gpio")))
-    .fold(command, |command, name| command.mut_subcommand(name, hide))
-    .mut_subcommand("discovery", |command| command.mut_subcommand("serve", hide))
+    let setup = ["serve", "join", "restore", "recover", "login", "logout", "check-config"];
+    let tools = ["demo", "wal", "completion", "man"];
+    let devices = ["run-device", "fail-safe"].into_iter().filter(|_| cfg!(feature = "gpio"));
+    let names = setup.into_iter().chain(tools).chain(devices);
+    names
+        .fold(command, |command, name| command.mut_subcommand(name, hide))
+        .mut_subcommand("discovery", |command| command.mut_subcommand("serve", hide))
 }
 
 fn run(arguments: Arguments) -> Result<(), Failure> {

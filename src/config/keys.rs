@@ -92,19 +92,20 @@ impl Key {
     }
 }
 
-/// Builds the table of settings. First those that are used: group, name, form of the value, default, further properties, and help. Then
-/// the others: what becomes of them and why, and their names, with the word `switch` before those that are switches.
+/// Builds the table of settings. First those that are used, in blocks with a `cfg` attribute each: group, name, form of the value,
+/// default, further properties, and help. Then the others: what becomes of them and why, and their names, with the word
+/// `switch` before those that are switches.
 macro_rules! table {
     (
-        { $($(#[$when:meta])* $group:ident $name:literal $value:literal = $default:literal $(, $($also:ident($($of:literal)?))+)?: $help:literal;)* }
+        $(#[$when:meta] { $($group:ident $name:literal $value:literal = $default:literal $(, $($also:ident($($of:literal)?))+)?: $help:literal;)* })*
         { $($fate:expr => $($($switch:ident)? $other:literal)+;)* }
     ) => {
         &[
-            $(
-                $(#[$when])*
+            $($(
+                #[$when]
                 key($name, Fate::Used(Used { default: $default, group: stringify!($group), value: $value, help: $help, profile: false }))
                     $($(.$also($($of)?))+)?,
-            )*
+            )*)*
             $($(key($other, $fate)$(.$switch())?,)+)*
         ]
     };
@@ -112,7 +113,7 @@ macro_rules! table {
 
 /// In the order in which they are shown.
 pub(super) const KEYS: &[Key] = table! {
-    {
+    #[cfg(true)] {
         Member "config-file" "FILE" = "": "Settings in TOML, under the names of the flags; flags and environment variables go before it";
         Member "name" "NAME" = "": "Human-readable name of this member; default: the host's name";
         Member "data-dir" "DIR" = "":
@@ -199,36 +200,27 @@ pub(super) const KEYS: &[Key] = table! {
         Services "no-mdns" "BOOL" = "false", switch(): "Do not publish healthy services as names like web.local";
         Services "on-alert" "PROGRAM" = "":
             "Run this program when a problem from `solder status` has lasted a minute, and again when it is resolved";
-        #[cfg(feature = "gpio")]
+    }
+    #[cfg(feature = "gpio")] {
         Devices "gpio" "CHIPS" = "":
             "'auto': publish this board's lines, and serve the devices that the configuration file names; 'simulated': lines in memory, \
              wired together with for example simulated:GPIO22=GPIO27; 'off'; default: auto if there are devices";
-        #[cfg(feature = "gpio")]
         Devices "gpio-all" "BOOL" = "false", switch(): "Let any board drive all free lines by their names, for example kitchen/GPIO17";
-        #[cfg(feature = "gpio")]
         Devices "location" "DEGREES" = "": "Latitude and longitude of this board, such as 52.52,13.40, for sunrise and sunset in schedules";
-        #[cfg(feature = "gpio")]
         Devices "trust-clock" "BOOL" = "false", switch(): "Run schedules even if neither NTP nor a real-time clock confirms the time";
-        #[cfg(feature = "gpio")]
         Devices "device-report-bytes" "BYTES" = "20971520":
             "What this board's devices may write into the log in a day; beyond it their changes are published more rarely";
-        #[cfg(feature = "gpio")]
         Devices "command-socket" "PATH" = "":
             "The socket of the unit that runs the programs of devices, which the package sets; default: this process runs them";
-        #[cfg(feature = "gpio")]
         Devices "pigpio" "ADDRESSES" = "":
             "Serve pigpiod's protocol for programs such as gpiozero, for example at 127.0.0.1:8888; 127.0.0.1:8889=kitchen serves another \
              board's lines";
-        #[cfg(feature = "gpio")]
         Devices "pigpio-allow" "ADDRESSES" = "": "Other machines that may use --pigpio, by their IP addresses";
-        #[cfg(feature = "gpio")]
         Devices "pigpio-first-write" "WORD" = "obey":
             "'keep': the first write of a connection switches no output off, as some programs write zeros when they start; 'obey'";
-        #[cfg(feature = "gpio")]
         Devices "mqtt" "URL" = "":
             "Publish the devices of all boards at this broker, where Home Assistant finds them: mqtt://USER:PASSWORD@HOST, or mqtts:// for \
              TLS";
-        #[cfg(feature = "gpio")]
         Devices "mqtt-ca" "FILE" = "":
             "Certificate of the CA that signed the broker's, or the broker's own, for mqtts://; default: the CAs that this system trusts";
     }

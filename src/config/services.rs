@@ -47,7 +47,7 @@ pub(super) fn settings(reading: &mut Reading<'_>, joins: bool) -> Result<Setting
         }
     };
     let announces = !reading.switch("no-mdns")?;
-    let command_socket = command_socket(reading)?;
+    let command_socket = if cfg!(feature = "gpio") { command_socket(reading)? } else { None };
     Ok(Settings { services, command_socket, dns, dns_is_optional, announces })
 }
 
@@ -59,16 +59,10 @@ pub(super) fn on_alert(reading: &mut Reading<'_>) -> Result<Option<Program>, Str
 }
 
 /// Where programs run. `None`: as children of this process.
-#[cfg(feature = "gpio")]
 pub(super) fn command_socket(reading: &mut Reading<'_>) -> Result<Option<PathBuf>, String> {
     let path = Some(reading.text("command-socket")).filter(|path| !path.is_empty());
     let path = path.map(|path| input::path(path, None)).transpose();
     path.map_err(|error| reading.error("command-socket", error))
-}
-
-#[cfg(not(feature = "gpio"))]
-fn command_socket(_: &mut Reading<'_>) -> Result<Option<PathBuf>, String> {
-    Ok(None)
 }
 
 /// `127.0.0.1:8600`, `localhost`, `8600`

@@ -28,8 +28,6 @@ mod storage;
 mod waiting;
 mod watchdog;
 
-#[cfg(feature = "gpio")]
-use std::net::TcpListener;
 use std::{
     net::SocketAddr,
     path::PathBuf,
@@ -183,7 +181,7 @@ struct Doors {
     metrics: Vec<Listener>,
     dns: Vec<Dns>,
     #[cfg(feature = "gpio")]
-    pigpio: Vec<TcpListener>,
+    pigpio: Vec<std::net::TcpListener>,
 }
 
 impl Doors {

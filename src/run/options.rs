@@ -22,7 +22,9 @@ pub fn member(settings: &Settings) -> member::Options {
         name: settings.name.clone(),
         is_default_name: settings.is_default_name,
         host_name: host_name(settings),
-        has_devices: has_devices(settings),
+        // A board that only lists its lines has no commands and wires to lose.
+        #[cfg(feature = "gpio")]
+        has_devices: settings.devices.as_ref().is_some_and(|own| own.is_all || !own.devices.is_empty()),
         cluster_token: settings.cluster_token.clone(),
         peer_urls: settings.advertise_peer_urls.clone(),
         client_urls: settings.advertise_client_urls.clone(),
@@ -63,17 +65,6 @@ fn host_name(settings: &Settings) -> Option<String> {
     const NONE: [&str; 3] = ["default", "localhost", "(none)"];
     let name = settings.is_default_name.then(|| settings.name.clone());
     name.filter(|name| !NONE.contains(&name.as_str()))
-}
-
-#[cfg(feature = "gpio")]
-fn has_devices(settings: &Settings) -> bool {
-    // A board that only lists its lines has no commands and wires to lose.
-    settings.devices.as_ref().is_some_and(|devices| devices.is_all || !devices.devices.is_empty())
-}
-
-#[cfg(not(feature = "gpio"))]
-fn has_devices(_: &Settings) -> bool {
-    false
 }
 
 fn start(settings: &Settings) -> member::Start {
