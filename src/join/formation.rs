@@ -1,13 +1,12 @@
 //! What the board that founds a cluster must remember until the others can join: a file beside its keys, kept from before the
 //! cluster exists until the cluster's own data holds it.
 
-use std::{fs, io, path::Path};
+use std::{fs, path::Path};
 
 use serde::{Deserialize, Serialize};
 
-use super::file;
 use crate::{
-    member::{Formation, Hardware},
+    member::{Formation, Hardware, file, unless_missing},
     peer::BoardTls,
     types::{from_hex, hex},
 };
@@ -60,11 +59,8 @@ impl Founding {
 
     /// Called once the cluster's data holds it. A file that cannot be removed is removed at the next start.
     pub fn forget(folder: &Path) {
-        match fs::remove_file(folder.join(FILE)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                log::warn!("{} cannot be removed: {error}", folder.join(FILE).display());
-            }
-            _ => {}
+        if let Err(error) = unless_missing(fs::remove_file(folder.join(FILE))) {
+            log::warn!("{} cannot be removed: {error}", folder.join(FILE).display());
         }
     }
 }

@@ -22,7 +22,6 @@
 //! | `callers` | the addresses of members that try to reach a board which has lost its data |
 //! | `origin` | what a board remembers before it is a member |
 //! | `formation` | what the founder must remember until the cluster's data holds it |
-//! | `file` | writes the files of the two above |
 //!
 //! - Joining can be interrupted anywhere and started again: the key is made first and identifies the board, so it never joins as
 //!   two members.
@@ -33,7 +32,6 @@
 
 mod asking;
 mod callers;
-mod file;
 mod formation;
 mod id;
 mod newcomer;

@@ -22,8 +22,12 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Board, file};
-use crate::{member::Hardware, peer::PeerUrl, types::hex};
+use super::Board;
+use crate::{
+    member::{Hardware, file, unless_missing},
+    peer::PeerUrl,
+    types::hex,
+};
 
 const FILE: &str = "origin.toml";
 
@@ -146,10 +150,8 @@ impl Origin {
 /// Removes what was made on another board. It may be interrupted anywhere, so the key goes first, for this board must not use it,
 /// and the file that tells of the other board goes last.
 fn clear(folder: &Path) -> io::Result<()> {
-    match fs::remove_file(folder.join(KEY_FILE)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => File::open(folder)?.sync_all()?,
-    }
+    unless_missing(fs::remove_file(folder.join(KEY_FILE)))?;
+    File::open(folder)?.sync_all()?;
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         match entry.file_type()?.is_dir() {

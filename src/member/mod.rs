@@ -39,7 +39,7 @@ mod startup;
 mod threads;
 mod trust;
 
-pub(crate) use self::board::addresses::distinct;
+pub(crate) use self::board::{data_dir::unless_missing, file};
 pub use crate::{
     peer::{CaCopy, PeerFigures},
     snapshot::Content,
@@ -51,16 +51,11 @@ pub use self::startup::open::open_on;
 pub use self::{
     access::accesses::{AccessInfo, AccessUrl, NewAccess},
     board::{
-        addresses::{
-            address_outward, address_towards, addresses, addresses_towards_neighbours, can_be_told,
-            is_of_this_machine, networks, places_by_name,
-        },
+        addresses::*,
         data_dir::{DataDir as Claim, claim, cluster, has_data, is_in_use, resident, tls_dir},
         hardware::Hardware,
         open_error::OpenError,
-        options::{
-            AutoCompaction, Autopilot, Formation, Https, Members, Options, REQUEST_TIMEOUT, Reach, Start,
-        },
+        options::*,
         secret::draw,
     },
     cluster::{Cluster, Committed},

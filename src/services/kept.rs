@@ -7,11 +7,11 @@
 //! check = "/health"
 //! ```
 
-use std::{collections::BTreeMap, fs, io, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
 use serde::{Deserialize, Serialize};
 
-use crate::system::write_whole;
+use crate::member::file;
 
 pub const FILE: &str = "services.toml";
 const FORMAT: u32 = 1;
@@ -29,11 +29,7 @@ struct Written {
 /// Errors: one line that names the file.
 pub(super) fn read(folder: &Path) -> Result<Described, String> {
     let path = folder.join(FILE);
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Described::new()),
-        Err(error) => return Err(format!("{} cannot be read: {error}", path.display())),
-    };
+    let Some(text) = file::read(folder, FILE)? else { return Ok(Described::new()) };
     let written: Written = toml::from_str(&text)
         .map_err(|error| format!("{} is damaged: {}", path.display(), error.message()))?;
     if written.format == FORMAT {
@@ -44,14 +40,13 @@ pub(super) fn read(folder: &Path) -> Result<Described, String> {
 }
 
 pub(super) fn write(folder: &Path, services: &Described) -> Result<(), String> {
-    let written = Written { format: FORMAT, services: services.clone() };
-    let text = toml::to_string(&written).expect("tables of texts");
-    write_whole(&folder.join(FILE), &text)
-        .map_err(|error| format!("{} cannot be written: {error}", folder.join(FILE).display()))
+    file::keep(folder, FILE, &Written { format: FORMAT, services: services.clone() })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

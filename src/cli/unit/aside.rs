@@ -8,7 +8,7 @@
 
 use std::{
     fs::{self, DirBuilder, File},
-    io::{self, ErrorKind},
+    io,
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown},
     path::{Path, PathBuf},
     time::{SystemTime, UNIX_EPOCH},
@@ -113,12 +113,8 @@ pub(in crate::cli) fn blank(new: &Path, former: &Path) -> Result<(), Failure> {
 }
 
 pub(in crate::cli) fn keep_services(new: &Path, former: &Path) -> Result<(), Failure> {
-    match fs::copy(former.join(KEPT_FILE), new.join(KEPT_FILE)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(Failure::of_file(&new.join(KEPT_FILE), &error))
-        }
-        _ => Ok(()),
-    }
+    let copied = fs::copy(former.join(KEPT_FILE), new.join(KEPT_FILE)).map(drop);
+    member::unless_missing(copied).map_err(|error| Failure::of_file(&new.join(KEPT_FILE), &error))
 }
 
 /// An unused directory has at most what a failed start or the file system leaves there.

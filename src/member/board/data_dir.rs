@@ -405,7 +405,7 @@ fn lock(path: &Path) -> Result<FileLock, OpenError> {
 }
 
 /// The result of removing a file or folder that may not exist.
-pub(in crate::member) fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
+pub(crate) fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 

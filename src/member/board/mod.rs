@@ -2,6 +2,7 @@
 
 pub(super) mod addresses;
 pub(super) mod data_dir;
+pub(crate) mod file;
 pub(super) mod hardware;
 pub(super) mod ids;
 pub(super) mod open_error;

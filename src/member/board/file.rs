@@ -1,4 +1,4 @@
-//! Small files beside a board's keys. Errors are one line that names the file.
+//! Small TOML files in a board's data directory. Errors are one line that names the file.
 
 use std::{fs, io, path::Path};
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::system::write_whole;
 
 /// `None`: there is no such file.
-pub(super) fn read(folder: &Path, name: &str) -> Result<Option<String>, String> {
+pub(crate) fn read(folder: &Path, name: &str) -> Result<Option<String>, String> {
     match fs::read_to_string(folder.join(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => {
@@ -16,7 +16,7 @@ pub(super) fn read(folder: &Path, name: &str) -> Result<Option<String>, String> 
     }
 }
 
-pub(super) fn keep(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), String> {
+pub(crate) fn keep(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), String> {
     let text = toml::to_string(content).map_err(|error| error.to_string())?;
     write_whole(&folder.join(name), &text)
         .map_err(|error| format!("{} cannot be written: {error}", folder.join(name).display()))
