@@ -124,7 +124,7 @@ impl Command {
     fn asks_server(&self) -> bool {
         match self {
             Command::Snapshot(command) => matches!(command, snapshot::Command::Save { data_dir: None, .. }),
-            Command::Defrag(arguments) => arguments.asks_server(),
+            Command::Defrag(arguments) => arguments.data_dir.is_none(),
             Command::Version => false,
             _ => true,
         }

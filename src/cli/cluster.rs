@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use clap::{Args, Subcommand};
 
 use super::{
-    Answer, Failure, Output, Session, failure::is_unanswered, go, member_id, targets::called, values,
+    Answer, Failure, Output, Session, failure::is_unanswered, go, member_id, say, targets::called, values,
 };
 use crate::{
     input,
@@ -200,8 +200,7 @@ pub(super) async fn compaction(arguments: Compaction, session: &Session) -> Resu
         arguments.revision.ok_or_else(|| Failure::bad_arguments("compaction command needs 1 argument"))?;
     let revision = go::parse_int(input::bare(&text), 10)?;
     session.client.compact(&CompactionRequest { revision, physical: arguments.physical }).await?;
-    Output::new().line(format_args!("compacted revision {revision}"));
-    Ok(())
+    say(format_args!("compacted revision {revision}"))
 }
 
 /// Scripts that call this binary etcdctl look for etcdctl's own line.

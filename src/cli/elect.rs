@@ -58,11 +58,8 @@ async fn observe(name: &Bytes, session: &Session) -> Result<(), Failure> {
         let mut leaders = session.client.leaders(name);
         loop {
             let LeaderResponse { header, kv } = leaders.next().await?;
-            session.print(&Answer::Get(&RangeResponse {
-                header,
-                kvs: kv.into_iter().collect(),
-                ..Default::default()
-            }))?;
+            let response = RangeResponse { header, kvs: kv.into_iter().collect(), ..Default::default() };
+            session.print(&Answer::Get(&response))?;
         }
     };
     or(follow, stopped(&mut signals)).await

@@ -12,6 +12,7 @@ use super::{
     failure::is_unanswered,
     go,
     print::Health,
+    say,
     targets::{self, NoAnswer, Target},
 };
 use crate::{
@@ -53,13 +54,7 @@ pub(super) struct Defrag {
     cluster: bool,
     /// Defragment this data directory directly; its server must be stopped.
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
-    data_dir: Option<PathBuf>,
-}
-
-impl Defrag {
-    pub(super) fn asks_server(&self) -> bool {
-        self.data_dir.is_none()
-    }
+    pub(super) data_dir: Option<PathBuf>,
 }
 
 pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
@@ -100,9 +95,7 @@ fn defrag_offline(dir: &Path) -> Result<(), Failure> {
     let done = member::defragment(dir)
         .map_err(|error| Failure::error(format_args!("failed to defragment etcd data[{shown}] ({error})")))?;
     let (before, after) = (go::size(done.before.file_bytes), go::size(done.after.file_bytes));
-    Output::new()
-        .line(format_args!("Finished defragmenting etcd data[{shown}]: {before} before, {after} now"));
-    Ok(())
+    say(format_args!("Finished defragmenting etcd data[{shown}]: {before} before, {after} now"))
 }
 
 async fn health(targets: &[Target], session: &Session) -> Result<(), Failure> {

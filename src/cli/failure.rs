@@ -2,6 +2,7 @@
 
 use std::{fmt, io, path::Path};
 
+use super::unit::server_down;
 use crate::{
     client::ClientError,
     logging::with_names,
@@ -58,31 +59,23 @@ impl Failure {
         error: &ClientError,
         told: impl FnOnce(&ClientError) -> String,
     ) -> Failure {
-        match error {
+        let advice = match error {
             // A server is there, and says or shows what is wrong.
-            ClientError::Unreachable(tried)
-                if tried.iter().any(|(_, reason)| reason.contains("certificate")) =>
-            {
-                Failure::new(status, error)
+            ClientError::Unreachable(tried) if tried.iter().any(|(_, why)| why.contains("certificate")) => {
+                return Failure::new(status, error);
             }
-            ClientError::Unreachable(tried) => Failure::new(
-                status,
-                format_args!("{error}: {}", super::unit::server_down(tried.iter().map(|(at, _)| &**at))),
-            ),
+            ClientError::Unreachable(tried) => &server_down(tried.iter().map(|(at, _)| &**at)).to_string(),
             ClientError::Broken { what, .. }
                 if ["UnknownCA", "Certificate", "DecryptError"].iter().any(|alert| what.contains(alert)) =>
             {
-                let advice = "the server needs a valid client certificate from its --trusted-ca-file. Check --cert and --key";
-                Failure::new(status, format_args!("{error}: {advice}"))
+                "the server needs a valid client certificate from its --trusted-ca-file. Check --cert and --key"
             }
-            ClientError::Broken { unknown: false, .. } => Failure::new(
-                status,
-                format_args!(
-                    "{error}: is it an address for clients? That for peers, at port 2380 by default, takes no commands"
-                ),
-            ),
-            error => Failure { is_unanswered: is_unanswered(error), ..Failure::new(status, told(error)) },
-        }
+            ClientError::Broken { unknown: false, .. } => {
+                "is it an address for clients? That for peers, at port 2380 by default, takes no commands"
+            }
+            _ => return Failure { is_unanswered: is_unanswered(error), ..Failure::new(status, told(error)) },
+        };
+        Failure::new(status, format_args!("{error}: {advice}"))
     }
 
     /// The line, for a message that goes on.

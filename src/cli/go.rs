@@ -4,6 +4,10 @@ use std::{fmt::Write as _, process::ExitStatus, time::Duration};
 
 pub(super) use crate::client::reason;
 
+/// Go's short escapes: the letters after the backslash, and the bytes that they stand for.
+const ESCAPE_LETTERS: &[u8; 9] = b"abfnrtv\\\"";
+const ESCAPED_BYTES: &[u8; 9] = b"\x07\x08\x0c\n\r\t\x0b\\\"";
+
 /// `%q`: text in double quotes, with escapes for characters that cannot be printed.
 pub(super) fn quote(bytes: &[u8]) -> String {
     let mut out = String::from('"');
@@ -18,16 +22,10 @@ pub(super) fn quote(bytes: &[u8]) -> String {
 }
 
 fn quote_char(out: &mut String, char: char) {
+    if let Some(index) = ESCAPED_BYTES.iter().position(|byte| char::from(*byte) == char) {
+        return out.extend(['\\', ESCAPE_LETTERS[index].into()]);
+    }
     let _ = match char {
-        '"' => write!(out, "\\\""),
-        '\\' => write!(out, "\\\\"),
-        '\x07' => write!(out, "\\a"),
-        '\x08' => write!(out, "\\b"),
-        '\x0c' => write!(out, "\\f"),
-        '\n' => write!(out, "\\n"),
-        '\r' => write!(out, "\\r"),
-        '\t' => write!(out, "\\t"),
-        '\x0b' => write!(out, "\\v"),
         '\0'..' ' | '\x7f' => write!(out, "\\x{:02x}", u32::from(char)),
         _ if is_printable(char) => write!(out, "{char}"),
         '\0'..='\u{ffff}' => write!(out, "\\u{:04x}", u32::from(char)),
@@ -65,32 +63,17 @@ pub(super) fn unquote(input: &[u8]) -> Option<(Vec<u8>, &[u8])> {
 /// Parses an escape after its backslash.
 fn unescape<'a>(escape: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
     let (first, rest) = escape.split_first()?;
-    let simple = match first {
-        b'a' => 0x07,
-        b'b' => 0x08,
-        b'f' => 0x0c,
-        b'n' => b'\n',
-        b'r' => b'\r',
-        b't' => b'\t',
-        b'v' => 0x0b,
-        b'\\' | b'"' => *first,
-        b'x' => {
-            let (byte, rest) = digits(rest, 2, 16)?;
-            text.push(u8::try_from(byte).ok()?);
-            return Some(rest);
-        }
+    let (byte, rest) = match first {
+        b'x' => digits(rest, 2, 16)?,
+        b'0'..=b'7' => digits(escape, 3, 8)?,
         b'u' | b'U' => {
             let (code, rest) = digits(rest, if *first == b'u' { 4 } else { 8 }, 16)?;
             text.extend_from_slice(char::from_u32(code)?.encode_utf8(&mut [0; 4]).as_bytes());
             return Some(rest);
         }
-        _ => {
-            let (byte, rest) = digits(escape, 3, 8)?;
-            text.push(u8::try_from(byte).ok()?);
-            return Some(rest);
-        }
+        _ => (ESCAPED_BYTES[ESCAPE_LETTERS.iter().position(|letter| letter == first)?].into(), rest),
     };
-    text.push(simple);
+    text.push(u8::try_from(byte).ok()?);
     Some(rest)
 }
 

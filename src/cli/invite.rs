@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::{Answer, Failure, Output, Session, print::Row, values};
+use super::{Answer, Failure, Session, print::Row, say, values};
 use crate::{
     input,
     rpc::{InviteRequest, InviteResponse, InviteRevokeRequest, InviteStatus},
@@ -42,8 +42,7 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     }
     if let Some(id) = arguments.revoke.as_deref().map(id_in) {
         session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await?;
-        Output::new().line(format_args!("invitation {id} revoked"));
-        return Ok(());
+        return say(format_args!("invitation {id} revoked"));
     }
     let request = InviteRequest {
         ttl: input::whole_seconds(arguments.ttl),

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use super::{Answer, Failure, Output, Session, Status, go};
+use super::{Answer, Failure, Session, Status, go, say};
 use crate::{
     client::ClientError,
     input,
@@ -102,8 +102,7 @@ async fn keep_alive(id: i64, session: &Session) -> Result<(), Failure> {
     while let Some(response) = keep_alive.next().await.map_err(bad_connection)? {
         session.print(&Answer::KeepAlive(&response))?;
     }
-    Output::new().line(format_args!("lease {id:016x} expired or revoked."));
-    Ok(())
+    say(format_args!("lease {id:016x} expired or revoked."))
 }
 
 fn lease(id: Option<String>, needs: &str) -> Result<i64, Failure> {

@@ -18,7 +18,7 @@ use std::{
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
-use super::{Failure, Globals, Output, pasted};
+use super::{Failure, Globals, Output, pasted, say};
 use crate::{
     client::{Client, Endpoint, Security},
     input::{self, Url},
@@ -182,8 +182,7 @@ fn forget_boards(globals: &Globals) -> Result<(), Failure> {
     let (list, ca) = async_io::block_on(ask(&url, globals))?;
     let login = login.learn(&list);
     login.write(&ca)?;
-    Output::new().line(format_args!("the boards are known anew: {}", login.boards.join(", ")));
-    Ok(())
+    say(format_args!("the boards are known anew: {}", login.boards.join(", ")))
 }
 
 pub(super) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure> {
@@ -260,10 +259,7 @@ pub(super) fn logout() -> Result<(), Failure> {
     }
     // It is no secret.
     let _ = fs::remove_file(folder.join("ca.crt"));
-    Output::new().line(
-        "this machine has no access any more; to end it on the boards, too, run `solder access revoke` there",
-    );
-    Ok(())
+    say("this machine has no access any more; to end it on the boards, too, run `solder access revoke` there")
 }
 
 #[cfg(test)]

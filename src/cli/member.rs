@@ -83,13 +83,8 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
             };
             let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
             let (header, members) = (&response.header, &response.members);
-            session.print(&Answer::MemberChanged {
-                id,
-                done: "removed from",
-                added: None,
-                header,
-                members,
-            })?;
+            let answer = Answer::MemberChanged { id, done: "removed from", added: None, header, members };
+            session.print(&answer)?;
             if !session.as_etcdctl {
                 tell_of_card(id, stolen, &response);
             }

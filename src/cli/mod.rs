@@ -79,7 +79,7 @@ pub use self::txn::parse as parse_txn;
 // What most commands need: they import it from here.
 use self::{
     failure::{Failure, Status},
-    output::Output,
+    output::{Output, say},
     print::{Answer, Format},
     session::{Globals, Session, bytes},
 };

@@ -9,6 +9,8 @@ use std::{
     io::{self, BufWriter, IsTerminal as _, Write},
 };
 
+use super::Failure;
+
 /// Standard output. If the reader has closed it early, the command ends quietly. If the output cannot be written, it ends with an error.
 pub(super) struct Output {
     out: BufWriter<io::StdoutLock<'static>>,
@@ -52,6 +54,12 @@ impl Output {
     pub(super) fn flush(&mut self) {
         self.out.flush().unwrap_or_else(|error| lost(&error));
     }
+}
+
+/// Prints the last line of a command, and returns success.
+pub(super) fn say(line: impl Display) -> Result<(), Failure> {
+    Output::new().line(line);
+    Ok(())
 }
 
 /// The width of each column, in characters.

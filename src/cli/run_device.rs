@@ -9,7 +9,7 @@ use rustix::{
     io::retry_on_intr,
 };
 
-use super::{Failure, Output};
+use super::{Failure, say};
 use crate::{
     config::{self, Flags, Settings, Surroundings},
     devices::{Kind, Source, level},
@@ -44,8 +44,7 @@ pub(super) fn service_settings<const N: usize>(
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let settings = service_settings([("config-file", arguments.config_file.clone())])?;
     if arguments.device != "-" {
-        Output::new().line(answer(&settings, &arguments.device, arguments.level.as_deref())?);
-        return Ok(());
+        return say(answer(&settings, &arguments.device, arguments.level.as_deref())?);
     }
     let mut request = String::new();
     io::stdin()
@@ -59,8 +58,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     if let Err(error) = &answer {
         tell!("{device}: {error}");
     }
-    Output::new().line(write_answer(&answer).trim_end());
-    Ok(())
+    say(write_answer(&answer).trim_end())
 }
 
 /// Exits if the server closes the socket on standard input, for example because it has crashed. That kills the program.

@@ -13,7 +13,9 @@ use async_io::Timer;
 use clap::{Args, Subcommand};
 use futures_lite::future::or;
 
-use super::{Failure, Format, Output, Session, child, failure::is_unanswered, go, store, unit::server_down};
+use super::{
+    Failure, Format, Output, Session, child, failure::is_unanswered, go, say, store, unit::server_down,
+};
 use crate::{
     client::{ClientError, Endpoint, PlainRequest, ask_plain},
     rpc::{EventType, RangeRequest, RangeResponse},
@@ -129,11 +131,8 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
     match (&command, session.style.format) {
         (_, Format::Simple) => {}
         (Command::List { service }, Format::Json) => {
-            Output::new().line(
-                serde_json::to_string(&listing(service.as_deref(), session).await?)
-                    .expect("names and instances"),
-            );
-            return Ok(());
+            let listing = listing(service.as_deref(), session).await?;
+            return say(serde_json::to_string(&listing).expect("names and instances"));
         }
         (_, format) => return Err(format.unsupported()),
     }
@@ -143,11 +142,7 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
             board.ask("PUT", &description.service, "", &body(&description.pairs(&[]))).await?;
             board.tell_state(&description.service).await
         }
-        Command::Rm { service } => {
-            let done = Board::find(session).await?.ask("DELETE", &service, "", "").await?;
-            Output::new().line(done);
-            Ok(())
-        }
+        Command::Rm { service } => say(Board::find(session).await?.ask("DELETE", &service, "", "").await?),
         Command::Pass { service } => {
             Board::find(session).await?.ask("PUT", &service, "/pass", "").await.map(drop)
         }
@@ -217,15 +212,13 @@ impl Board<'_> {
                 } else {
                     format!("{name} is added to {board}, but is not healthy: {}", instance.error)
                 };
-                Output::new().line(state);
-                return Ok(());
+                return say(state);
             }
             Timer::after(LOOK_EVERY).await;
         }
-        Output::new().line(format_args!(
+        say(format_args!(
             "{name} is added to {board}, which has not published it yet: see `solder service list`"
-        ));
-        Ok(())
+        ))
     }
 }
 

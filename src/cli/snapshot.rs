@@ -201,7 +201,7 @@ impl Download {
             let path = partial.display();
             Failure::new(Status::Interrupted, format_args!("could not open {path} ({})", go::reason(&error)))
         })?;
-        let progress = Progress::new();
+        let progress = Progress { told: io::stderr().is_terminal().then(Instant::now), bytes: 0 };
         Ok(Download {
             partial,
             file: BufWriter::new(file),
@@ -265,10 +265,6 @@ struct Progress {
 const TELL_EVERY: Duration = Duration::from_millis(200);
 
 impl Progress {
-    fn new() -> Progress {
-        Progress { told: io::stderr().is_terminal().then(Instant::now), bytes: 0 }
-    }
-
     fn tell(&mut self, bytes: u64, left: u64) {
         self.bytes += bytes;
         if self.told.is_some_and(|told| told.elapsed() >= TELL_EVERY) {

@@ -13,6 +13,7 @@ use std::{
 use async_io::Timer;
 
 use crate::{
+    cli::store,
     client::{Client, Endpoint, Options},
     rpc::{PutRequest, RangeRequest},
 };
@@ -50,9 +51,8 @@ async fn put(client: &Client, key: String, value: &str) {
 
 /// With `--dir`, people may have changed the key the last time.
 async fn put_unless_there(client: &Client, key: &str, values: &[&str]) {
-    let request = RangeRequest { key: key.as_bytes().into(), ..RangeRequest::default() };
-    match client.range(&request).await {
-        Ok(found) if found.kvs.is_empty() => {
+    match store::get(client, &key.as_bytes().into(), 0).await {
+        Ok(None) => {
             for value in values {
                 put(client, key.to_owned(), value).await;
             }

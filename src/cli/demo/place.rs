@@ -10,7 +10,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::cli::serve::PARENT;
+use crate::cli::{render::quote, serve::PARENT};
 
 /// A file in the directory with the ports, so that a later demo with the same data uses the same ones.
 const PORTS: &str = "ports";
@@ -228,11 +228,7 @@ fn free_ports(members: usize) -> io::Result<Vec<[u16; 2]>> {
 
 fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
+    if !word.is_empty() && word.chars().all(is_plain) { word.to_owned() } else { quote::shell(word) }
 }
 
 #[cfg(test)]

@@ -1,13 +1,12 @@
 //! `gpio list`.
 
-use super::{Failure, Format, Output, Session};
+use super::{Failure, Format, Output, Session, say};
 use crate::device::{DeviceName, Health, Kind, Overview, State};
 
 pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session) -> Result<(), Failure> {
     let overview = of_board(overview, board);
     if session.style.format == Format::Json {
-        Output::new().line(serde_json::to_string(&overview).expect("texts and numbers"));
-        return Ok(());
+        return say(serde_json::to_string(&overview).expect("texts and numbers"));
     }
     if overview.devices.is_empty()
         && overview.boards.values().all(|board| board.lines.is_empty() && board.sensors.is_empty())

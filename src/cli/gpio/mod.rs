@@ -12,7 +12,7 @@ use self::{
     automations::{ScheduleArguments, WireArguments},
     server::Devices,
 };
-use super::{Failure, Format, Output, Session, values};
+use super::{Failure, Format, Output, Session, say, values};
 use crate::{
     device::{Action, Health, Overview, State},
     devices::find,
@@ -104,22 +104,14 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
                 Action::parse(&text)
                     .map_err(|_| Failure::bad_arguments("--for needs on, off or a level such as 40%"))?;
             }
-            Output::new().line(devices.order(&device, &text, when_back).await?);
-            Ok(())
+            say(devices.order(&device, &text, when_back).await?)
         }
-        Command::Pulse { device } => {
-            Output::new().line(devices.order(&device, "pulse", false).await?);
-            Ok(())
-        }
+        Command::Pulse { device } => say(devices.order(&device, "pulse", false).await?),
         Command::Press { device, held } => {
-            let device = devices.press(&device, held).await?;
-            Output::new().line(format_args!("{device} was pressed"));
-            Ok(())
+            say(format!("{} was pressed", devices.press(&device, held).await?))
         }
         Command::Cancel { device } => {
-            let device = devices.cancel(&device).await?;
-            Output::new().line(format_args!("no command waits for {device} any more"));
-            Ok(())
+            say(format!("no command waits for {} any more", devices.cancel(&device).await?))
         }
         Command::Wire(arguments) => automations::wire(arguments, &devices.overview().await?, session).await,
         Command::Schedule(arguments) => {
@@ -145,14 +137,10 @@ fn get(given: &str, overview: &Overview, session: &Session) -> Result<(), Failur
         return Err(Failure::error(format_args!("{device} is a free line")));
     };
     if session.style.format == Format::Json {
-        Output::new().line(serde_json::to_string(state).expect("texts and numbers"));
-        return Ok(());
+        return say(serde_json::to_string(state).expect("texts and numbers"));
     }
     match state.health {
-        Health::Healthy => {
-            Output::new().line(with_unit(state));
-            Ok(())
-        }
+        Health::Healthy => say(with_unit(state)),
         Health::Away if state.is_known() => {
             Err(Failure::error(format_args!("{device} was {} last: {}", with_unit(state), state.reason)))
         }

@@ -76,12 +76,8 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
             header(&response.header, out);
             for member in &response.members {
                 fields!(out, ID: member.id, Name: quote(member.name.as_bytes()));
-                for url in &member.peer_urls {
-                    fields!(out, PeerURL: quote(url.as_bytes()));
-                }
-                for url in &member.client_urls {
-                    fields!(out, ClientURL: quote(url.as_bytes()));
-                }
+                member.peer_urls.iter().for_each(|url| fields!(out, PeerURL: quote(url.as_bytes())));
+                member.client_urls.iter().for_each(|url| fields!(out, ClientURL: quote(url.as_bytes())));
                 fields!(out, IsLearner: member.is_learner);
                 if is_unreached(known, member.id) {
                     line!(out, "\"Unreachable\" : true");

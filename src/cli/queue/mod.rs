@@ -10,7 +10,7 @@ use clap::Subcommand;
 
 use self::keys::{Name, Queue};
 use super::{
-    Failure, Output, Session, bytes, put,
+    Failure, Session, bytes, put, say,
     store::{self, Cursor},
 };
 use crate::{
@@ -74,8 +74,7 @@ async fn add(queue: &Queue<'_>, value: Option<OsString>) -> Result<(), Failure> 
         .client
         .put(&PutRequest { key: queue.key("jobs", id.as_bytes()), value, ..PutRequest::default() })
         .await?;
-    Output::new().line(id);
-    Ok(())
+    say(id)
 }
 
 async fn retry(queue: &Queue<'_>, id: Option<String>) -> Result<(), Failure> {
@@ -98,7 +97,5 @@ async fn retry(queue: &Queue<'_>, id: Option<String>) -> Result<(), Failure> {
             "{id} is not a failed job of {name}. Run `solder queue list {name}` to see the jobs"
         )));
     }
-    Output::new()
-        .line(format_args!("{count} {} back in {name}", if count == 1 { "job is" } else { "jobs are" }));
-    Ok(())
+    say(format_args!("{count} {} back in {name}", if count == 1 { "job is" } else { "jobs are" }))
 }

@@ -14,7 +14,7 @@ mod filters;
 mod functions;
 mod lines;
 mod missing;
-mod quote;
+pub(super) mod quote;
 mod reader;
 mod shell;
 mod template;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-pub(super) fn shell(text: &str) -> String {
+pub(in crate::cli) fn shell(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    cli::{Failure, Output, unit},
+    cli::{Failure, say, unit},
     member::{self, CaCopy},
     snapshot,
     types::{Bytes, ClusterId, MemberRow, hex},
@@ -52,11 +52,10 @@ pub(super) fn keep(held: Option<&Held>, snapshot: &Path) -> Result<(), Failure> 
     }
     let path = path(snapshot);
     copy.write(&path).map_err(Failure::error)?;
-    Output::new().line(format_args!(
+    say(format_args!(
         "CA saved at {}: keep this file secret, because anyone who has it can join the cluster",
         path.display()
-    ));
-    Ok(())
+    ))
 }
 
 pub(in crate::cli) fn beside(snapshot: &Path) -> Result<CaCopy, Failure> {
