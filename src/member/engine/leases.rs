@@ -74,14 +74,12 @@ impl Leases {
             && asked_in == term
             && let Some(term) = term
         {
-            let now = self.now();
-            self.lessor.promote(term, now);
+            self.lessor.promote(term, self.now());
         }
     }
 
     pub(in crate::member) fn due(&mut self) -> Vec<Command> {
-        let now = self.now();
-        self.lessor.due(now)
+        self.lessor.due(self.now())
     }
 
     /// A command of the lessor was refused and will not take effect.

@@ -43,21 +43,20 @@ impl Questions {
     pub(in crate::member) fn takes(&mut self, event: &mut PeerEvent) -> bool {
         match event {
             PeerEvent::Received(PeerMessage::Question { from, number, question, .. }) => {
-                self.question(*from, *number, question.clone());
+                if self.coming.len() + self.at_work < QUESTIONS_MAX {
+                    self.coming.push_back((*from, *number, question.clone()));
+                    self.arrived.raise();
+                }
             }
             PeerEvent::Received(PeerMessage::Reply { number, reply, .. }) if *number != UNASKED => {
-                self.reply(*number, mem::replace(reply, Reply::NotLeading));
+                let reply = mem::replace(reply, Reply::NotLeading);
+                if let Some(slot) = self.asked.remove(number) {
+                    slot.put(reply);
+                }
             }
             _ => return false,
         }
         true
-    }
-
-    fn question(&mut self, from: NodeId, number: u64, question: Question) {
-        if self.coming.len() + self.at_work < QUESTIONS_MAX {
-            self.coming.push_back((from, number, question));
-            self.arrived.raise();
-        }
     }
 
     /// Registers the slot for a reply, and returns the number of its question.
@@ -67,12 +66,6 @@ impl Questions {
         self.next = Some(number.wrapping_add(1));
         self.asked.insert(number, slot);
         number
-    }
-
-    fn reply(&mut self, number: u64, reply: Reply) {
-        if let Some(slot) = self.asked.remove(&number) {
-            slot.put(reply);
-        }
     }
 }
 

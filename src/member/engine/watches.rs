@@ -15,10 +15,7 @@ use crate::{
     watch::{Event, Hub, Message, News as HubNews, Options, Scan, Slice, StreamId},
 };
 
-use crate::member::threads::{
-    reports::StoreState,
-    watch_feed::{Found, News, Scanned},
-};
+use crate::member::threads::watch_feed::{Found, News, Scanned};
 
 /// One change.
 pub struct WatchEvent {
@@ -103,10 +100,10 @@ impl Watches {
         Watches { hub: Hub::new(Options::default(), revision, compacted), wakers: Vec::new() }
     }
 
-    pub(in crate::member) fn applied(&mut self, news: News, state: &StoreState) {
-        self.hub.publish(shared(news.events), news.told, state.revision);
-        if state.compacted > self.hub.compacted() {
-            self.hub.compact(state.compacted);
+    pub(in crate::member) fn applied(&mut self, news: News, revision: Revision, compacted: Revision) {
+        self.hub.publish(shared(news.events), news.told, revision);
+        if compacted > self.hub.compacted() {
+            self.hub.compact(compacted);
         }
     }
 

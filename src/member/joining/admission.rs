@@ -118,12 +118,23 @@ impl Member {
                 Ok((id, row.name))
             };
         }
-        self.check_level(request).map_err(No::Refused)?;
+        // A build that does not support the cluster's entries would fail as a member.
+        let level = self.cluster_level();
+        if request.level < level {
+            return Err(No::Refused(format!(
+                "the cluster uses feature level {level}, and this board's build supports levels up to {}: install the newer \
+                 build on this board",
+                request.level
+            )));
+        }
         // A name that nobody chose gets digits if it is taken, so it is never refused.
         if names(request, &key).iter().all(|name| self.is_taken(name, request)) {
             return Err(No::Refused(taken(request)));
         }
-        self.check_room()?;
+        // Checked before a use of the token is counted, so that a refused board uses up nothing.
+        if self.engine.look(|core| core.membership().learners.len()) >= self.learners_max() {
+            return Err(Error::TooManyLearners.into());
+        }
         let (role, id) = self.use_token(token, &hex(&key), self.new_id(&request.peer_urls)).await?;
         if self.engine.look(|core| core.membership().removed.contains(&id)) {
             return Err(No::Refused(format!(
@@ -167,20 +178,6 @@ impl Member {
         Err(No::Refused(taken(request)))
     }
 
-    /// A build that does not support the cluster's entries would fail as a member.
-    fn check_level(&self, request: &JoinRequest) -> Result<(), String> {
-        let level = self.cluster_level();
-        if request.level >= level {
-            Ok(())
-        } else {
-            Err(format!(
-                "the cluster uses feature level {level}, and this board's build supports levels up to {}: install the newer \
-                 build on this board",
-                request.level
-            ))
-        }
-    }
-
     fn known_by_key(&self, key: &Bytes) -> Option<(NodeId, MemberRow)> {
         self.engine.look(|core| {
             let mut rows =
@@ -201,12 +198,6 @@ impl Member {
                 })
             })
         })
-    }
-
-    /// Checked before a use of the token is counted, so that a refused board uses up nothing.
-    fn check_room(&self) -> Result<(), Error> {
-        let learners = self.engine.look(|core| core.membership().learners.len());
-        if learners >= self.learners_max() { Err(Error::TooManyLearners) } else { Ok(()) }
     }
 
     /// Signing a certificate takes a slow board some time and reads keys from the disk, so a thread does it.

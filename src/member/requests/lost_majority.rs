@@ -195,13 +195,6 @@ impl Core {
     }
 }
 
-impl Missing {
-    /// Has the member been away for longer than a restart or a power cut takes?
-    fn may_be_lost(&self) -> bool {
-        self.unreached_for >= LOST_AFTER
-    }
-}
-
 impl Lack {
     fn condition(&self) -> Condition {
         let (count, names, missing) = (self.reached.len(), self.reached.join(", "), listed(&self.missing));
@@ -227,7 +220,7 @@ impl Lack {
         );
         let mut fix = "start the others, or repair the network between them and this board; `solder get --consistency=s KEY` reads this \
                        board's own data".to_owned();
-        if self.missing.iter().all(Missing::may_be_lost) {
+        if self.missing.iter().all(|missing| missing.unreached_for >= LOST_AFTER) {
             fix += ". If they are lost for good, run `sudo solder recover`. Without the service, start this board once with --force-new-cluster";
         }
         conditions::NO_QUORUM.with(details, fix)

@@ -53,14 +53,9 @@ impl Threads {
         let log_box = Arc::new(Mailbox::new());
         let store_box = Arc::new(Mailbox::new());
         let flush_box = Arc::new(Mailbox::new());
-        let store_thread = StoreThread::new(
-            store,
-            options,
-            store_box.clone(),
-            flush_box.clone(),
-            inbox.clone(),
-            beats.store.clone(),
-        );
+        let beat = beats.store.clone();
+        let store_thread =
+            StoreThread::new(store, options, store_box.clone(), flush_box.clone(), inbox.clone(), beat);
         let (log_mail, log_inbox, log_beat) = (log_box.clone(), inbox.clone(), beats.log.clone());
         let (flush_mail, flush_store) = (flush_box.clone(), store_box.clone());
         let handles = vec![

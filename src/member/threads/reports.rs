@@ -59,7 +59,9 @@ pub(in crate::member) struct AppliedReport {
     pub(in crate::member) outcomes: Vec<(ProposalId, Outcome)>,
     /// Keeps the history that the outcomes refer to readable, if there is any.
     pub(in crate::member) pin: Option<Pin>,
-    pub(in crate::member) state: StoreState,
+    pub(in crate::member) revision: Revision,
+    pub(in crate::member) compacted: Revision,
+    pub(in crate::member) pending_bytes: u64,
     /// When the first of these entries was handed to the store.
     pub(in crate::member) handed_at: Instant,
     /// How long applying took, and for how many entries.
@@ -79,14 +81,6 @@ pub(in crate::member) struct AppliedReport {
     pub(in crate::member) members: Option<Vec<(NodeId, Bytes)>>,
     /// All accesses of clients, if they may have changed.
     pub(in crate::member) accesses: Option<Vec<StoredAccess>>,
-}
-
-/// Where the store stands.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::member) struct StoreState {
-    pub(in crate::member) revision: Revision,
-    pub(in crate::member) compacted: Revision,
-    pub(in crate::member) pending_bytes: u64,
 }
 
 #[derive(Default)]

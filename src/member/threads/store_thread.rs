@@ -31,7 +31,7 @@ use super::{
     mailbox::Mailbox,
     pins::{Pin, Pins},
     reply::{Answered, Query, Reply},
-    reports::{AppliedReport, Inbox, Report, StoreState},
+    reports::{AppliedReport, Inbox, Report},
     watch_feed::WatchFeed,
 };
 
@@ -91,7 +91,7 @@ pub(in crate::member) struct StoreThread {
     flush: FlushPlan,
     durable: Index,
     has_room: bool,
-    watch_feed: WatchFeed,
+    pub(super) watch_feed: WatchFeed,
     accesses: AccessFeed,
     parts: Parts,
     /// A query that waits until a transfer has completed the store.
@@ -180,10 +180,6 @@ impl StoreThread {
     /// The pin is still in use. Errors: it has expired.
     pub(in crate::member) fn touch(&mut self, pin: &Pin) -> Result<(), ReadError> {
         if self.pins.touch(pin.id(), Instant::now()) { Ok(()) } else { Err(Error::Timeout.into()) }
-    }
-
-    pub(super) fn watch_feed_mut(&mut self) -> &mut WatchFeed {
-        &mut self.watch_feed
     }
 
     pub(in crate::member) fn report(&self, report: Report) {
@@ -386,7 +382,9 @@ impl StoreThread {
             index: self.store.applied().index,
             outcomes: batch.outcomes,
             pin,
-            state: self.state(),
+            revision: self.store.revision(),
+            compacted: self.store.compacted(),
+            pending_bytes: self.store.pending_bytes(),
             handed_at,
             took: started.elapsed(),
             entries: batch.entries,
@@ -399,14 +397,6 @@ impl StoreThread {
             accesses: if batch.accesses { Some(self.accesses.read(&self.store)?) } else { None },
         })));
         Ok(())
-    }
-
-    pub(in crate::member) fn state(&self) -> StoreState {
-        StoreState {
-            revision: self.store.revision(),
-            compacted: self.store.compacted(),
-            pending_bytes: self.store.pending_bytes(),
-        }
     }
 
     fn set_room(&mut self, has_room: bool) {

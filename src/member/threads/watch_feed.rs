@@ -175,7 +175,7 @@ impl Query for ScanQuery {
         }
         let kept = self.0.is_kept();
         let Scan { from, read, interest, heard, owed } = self.0;
-        store_thread.watch_feed_mut().interest = interest;
+        store_thread.watch_feed.interest = interest;
         store_thread.keep_owed(heard, owed, from.main);
         let reading = Reading { store: store_thread.store(), interest: &read, kept };
         match reading.read(from, SLICE) {

@@ -18,10 +18,10 @@ impl StoreThread {
     /// Called before a compaction, when it is still unknown what watchers need of the history that is readable now.
     pub(super) fn keep_all(&mut self) {
         let readable = self.store().compacted();
-        let kept = self.watch_feed_mut().kept.take();
+        let kept = self.watch_feed.kept.take();
         let still = kept.filter(|kept| kept.from <= readable && self.touch(&kept.pin).is_ok());
         let kept = still.unwrap_or_else(|| Kept { from: readable, pin: self.pin(readable) });
-        self.watch_feed_mut().kept = Some(kept);
+        self.watch_feed.kept = Some(kept);
     }
 
     /// Called with the hub's answer: changes from `owed` on must stay readable, and a watcher reads from `reader` on. Ignored
@@ -30,8 +30,8 @@ impl StoreThread {
         if heard < self.store().compacted() {
             return;
         }
-        let kept = self.watch_feed_mut().kept.take();
-        self.watch_feed_mut().kept = owed.map(|owed| {
+        let kept = self.watch_feed.kept.take();
+        self.watch_feed.kept = owed.map(|owed| {
             // One revision more, for the previous values.
             let from = Revision(owed.0 - 1);
             match kept {

@@ -544,10 +544,10 @@ impl Core {
 
     fn applied(&mut self, mut report: AppliedReport) -> Result<(), Failure> {
         let figures = &mut self.figures;
-        (figures.revision, figures.compacted) = (report.state.revision, report.state.compacted);
+        (figures.revision, figures.compacted) = (report.revision, report.compacted);
         figures.proposals_applied += report.entries;
         figures.slow_applies += u64::from(report.took >= self.options.slow_request);
-        self.quota.applied(report.state.pending_bytes);
+        self.quota.applied(report.pending_bytes);
         let may_have_gone = report.alarms.is_some() || report.members.is_some();
         self.heed_alarms(&mut report);
         if let Some(members) = report.members {
@@ -570,7 +570,7 @@ impl Core {
         }
         self.positions.applied = report.index;
         self.timings.applied = (report.handed_at, report.took);
-        self.watches.applied(report.news, &report.state);
+        self.watches.applied(report.news, report.revision, report.compacted);
         self.leases.applied(&report.leases);
         self.pin = report.pin.map(Rc::new);
         self.feed(Event::Applied { index: report.index, outcomes: report.outcomes });

@@ -45,23 +45,16 @@ impl Core {
                     self.gone.insert(id);
                     self.feed(Event::PeerLost(id));
                 }
-                PeerEvent::Refused { by, reason } => self.refused_by(by, reason)?,
+                PeerEvent::Refused { by, reason: Refusal::Removed } => self.is_removed_by(by),
+                PeerEvent::Refused { by, reason: Refusal::WipedDisk } => return Err(self.is_another(by)),
+                // The other refusals are temporary.
+                PeerEvent::Refused { .. } => {}
                 PeerEvent::Disowned { by, is_led } => self.disowned_by(by, is_led)?,
                 PeerEvent::Left(id) => self.record_left(id),
                 PeerEvent::FormerPeer { address, has_leader } => self.record_former_peer(address, has_leader),
             }
         }
         self.inbox.peer_events = events;
-        Ok(())
-    }
-
-    /// Most refusals are temporary. One from a member that is sure that this board is no member ends this process.
-    fn refused_by(&mut self, by: NodeId, reason: Refusal) -> Result<(), Failure> {
-        match reason {
-            Refusal::Removed => self.is_removed_by(by),
-            Refusal::WipedDisk => return Err(self.is_another(by)),
-            _ => {}
-        }
         Ok(())
     }
 
