@@ -33,18 +33,13 @@ impl Reading<'_> {
     }
 
     /// Notes a value that was derived, and from what.
-    pub(super) fn derive(
-        &mut self,
-        key: &'static str,
-        value: impl Into<toml::Value>,
-        how: impl Into<String>,
-    ) {
-        self.report.insert(key, (value.into(), how.into()));
+    pub(super) fn derive(&mut self, key: &'static str, value: impl Into<toml::Value>, how: impl ToString) {
+        self.report.insert(key, (value.into(), how.to_string()));
     }
 
     /// Notes a value in the form in which it is used.
     pub(super) fn note(&mut self, key: &'static str, value: impl Into<toml::Value>) {
-        self.derive(key, value, self.source(key).to_string());
+        self.derive(key, value, self.source(key));
     }
 
     /// What `read` makes of the text.
@@ -92,17 +87,13 @@ impl Reading<'_> {
     }
 
     /// A number of milliseconds, or a duration with a unit.
-    pub(super) fn milliseconds(
-        &mut self,
-        key: &'static str,
-        range: RangeInclusive<i64>,
-    ) -> Result<i64, String> {
+    pub(super) fn milliseconds(&mut self, key: &'static str, most: i64) -> Result<i64, String> {
         self.read(key, |text| {
             let time = input::duration(text, input::MILLISECOND)?;
             if time.subsec_nanos() % 1_000_000 != 0 {
                 return Err(format!("{text:?} is no whole number of milliseconds"));
             }
-            within(i64::try_from(time.as_millis()).unwrap_or(i64::MAX), range)
+            within(i64::try_from(time.as_millis()).unwrap_or(i64::MAX), 1..=most)
         })
     }
 

@@ -491,9 +491,8 @@ fn client_tls(reading: &mut Reading<'_>) -> Result<(Option<ClientTls>, Policy), 
 }
 
 fn intervals(reading: &mut Reading<'_>) -> Result<(Duration, Duration), String> {
-    let ms = 1..=i64::from(limits::ELECTION_MS_MAX);
-    let heartbeat = reading.milliseconds("heartbeat-interval", ms.clone())?;
-    let election = reading.milliseconds("election-timeout", ms)?;
+    let heartbeat = reading.milliseconds("heartbeat-interval", limits::ELECTION_MS_MAX.into())?;
+    let election = reading.milliseconds("election-timeout", limits::ELECTION_MS_MAX.into())?;
     if election < i64::from(limits::HEARTBEATS_AN_ELECTION) * heartbeat {
         return Err(format!(
             "--election-timeout[{election}ms] should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"

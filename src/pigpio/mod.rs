@@ -17,7 +17,6 @@ mod protocol;
 mod session;
 
 use std::{
-    io,
     net::{IpAddr, SocketAddr, TcpListener},
     rc::Rc,
 };
@@ -53,18 +52,10 @@ pub async fn serve(
     settings: Settings,
     executor: Rc<LocalExecutor<'static>>,
 ) {
-    if let Err(error) = accept(listener, pins, &settings, &executor).await {
-        log::error!("pigpio's protocol is not served any more: {error}");
-    }
-}
-
-async fn accept(
-    listener: TcpListener,
-    pins: Pins,
-    settings: &Settings,
-    executor: &Rc<LocalExecutor<'static>>,
-) -> io::Result<()> {
-    let listener = Async::new(listener)?;
+    let listener = match Async::new(listener) {
+        Ok(listener) => listener,
+        Err(error) => return log::error!("pigpio's protocol is not served any more: {error}"),
+    };
     let server = Rc::new(Server::new(pins, settings.keeps_first));
     let _notifying = executor.spawn({
         let server = server.clone();

@@ -198,7 +198,7 @@ impl Server {
             23 => self.pin(PinCall::Frequency(p1)).await,
             24 => Ok(RANGE as i32),
             26 => Ok(VERSION),
-            37 => self.trigger(p1, p2, extension, session).await,
+            37 => self.trigger(call, extension, session).await,
             83 => {
                 let share = u64::from(self.pin(PinCall::Share(p1)).await? as u32) * u64::from(self.range(p1));
                 let whole = u64::from(Level::ON.as_millionths());
@@ -305,13 +305,8 @@ impl Server {
     }
 
     /// A pulse of up to 100 microseconds.
-    async fn trigger(
-        &self,
-        line: u32,
-        microseconds: u32,
-        extension: &[u8],
-        session: &mut Session,
-    ) -> Result<i32, i32> {
+    async fn trigger(&self, call: &Call, extension: &[u8], session: &mut Session) -> Result<i32, i32> {
+        let Call { p1: line, p2: microseconds, .. } = *call;
         let Ok(level) = <[u8; 4]>::try_from(extension) else { return Err(errors::BAD_LEVEL) };
         let level: Level = (u32::from_le_bytes(level) == 1).into();
         self.write(line, level, session).await?;

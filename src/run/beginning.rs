@@ -74,7 +74,7 @@ fn by_keys(
     BoardTls::settle(&folder)?;
     let mut ignored = None;
     if let Some(url) = url.filter(|_| has_data) {
-        match elsewhere::decide(settings, url, &claim, &folder)? {
+        match elsewhere::decide(settings, url, &claim)? {
             Fate::Serves => {}
             Fate::Joins => has_data = false,
             Fate::Ignores(why) => ignored = Some(why),

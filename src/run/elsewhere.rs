@@ -6,8 +6,6 @@
 //!   all others                                      serves; the URL is ignored, with a warning that says why
 //! ```
 
-use std::path::Path;
-
 use crate::{
     config::Settings,
     join::{JoinUrl, Origin},
@@ -26,12 +24,8 @@ pub(super) enum Fate {
 }
 
 /// `folder`: the one with this board's keys.
-pub(super) fn decide(
-    settings: &Settings,
-    url: &JoinUrl,
-    claim: &Claim,
-    folder: &Path,
-) -> Result<Fate, String> {
+pub(super) fn decide(settings: &Settings, url: &JoinUrl, claim: &Claim) -> Result<Fate, String> {
+    let folder = &claim.tls_dir();
     let tls = BoardTls::open(folder)?;
     let token = Origin::token(folder);
     if is_of(url, tls.as_ref(), &token) || settings.force_new_cluster {

@@ -105,13 +105,13 @@ impl Joining<'_> {
             self.put_aside()?;
         }
         let had_data = member::has_data(&self.settings.data_dir);
-        match self.start(had_data) {
+        match waiting::restart_and_wait(self.unit, self.settings, had_data) {
             Err(Refused { why, has_data: true }) if self.aside.is_none() => {
                 let question = format!("{why}\nPut the data that this board has aside, and join without it?");
                 match question::confirms(&question) {
                     Some(true) => {
                         self.put_aside()?;
-                        self.start(false)
+                        waiting::restart_and_wait(self.unit, self.settings, false)
                     }
                     Some(false) => {
                         let why = "this board keeps its data, and is no member of that cluster".to_owned();
@@ -122,11 +122,6 @@ impl Joining<'_> {
             }
             done => done,
         }
-    }
-
-    fn start(&self, had_data: bool) -> Result<Joined, Refused> {
-        let restart = self.unit.restart()?;
-        waiting::until_member(self.unit, &restart, self.settings, had_data)
     }
 
     fn put_aside(&mut self) -> Result<(), String> {

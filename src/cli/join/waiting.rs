@@ -3,7 +3,7 @@
 use crate::{
     cli::{
         failure::lacks_login,
-        unit::{Restart, Unit, waiting},
+        unit::{Unit, waiting},
     },
     client::{Client, ClientError},
     config::Settings,
@@ -32,15 +32,13 @@ pub(super) struct Refused {
 const OF_DATA: [&str; 2] = ["--discovery is ignored", "this board's data is of another cluster"];
 const REMOVED: [&str; 2] = ["was removed from the cluster", "has already been bootstrapped"];
 
+/// Restarts the service and waits until the board is a member.
+///
 /// Errors: why the board will not become a member, however long it tries.
 ///
 /// `had_data`: the board may be a member of another cluster.
-pub(super) fn until_member(
-    unit: &Unit,
-    restart: &Restart,
-    settings: &Settings,
-    had_data: bool,
-) -> Result<Joined, Refused> {
+pub(super) fn restart_and_wait(unit: &Unit, settings: &Settings, had_data: bool) -> Result<Joined, Refused> {
+    let restart = unit.restart()?;
     let client = waiting::client(settings)?;
     let mut is_first = true;
     let tell = |why: &str| {
@@ -49,7 +47,7 @@ pub(super) fn until_member(
         }
         tell!("{why}");
     };
-    Ok(waiting::until(unit, restart, async || ask(&client, settings, had_data).await, tell)?)
+    Ok(waiting::until(unit, &restart, async || ask(&client, settings, had_data).await, tell)?)
 }
 
 impl From<String> for Refused {

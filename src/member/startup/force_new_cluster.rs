@@ -53,11 +53,7 @@ pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
 }
 
 /// Starts the conversion if the option is set and the cluster has other members, or finishes one that was cut off.
-pub(in crate::member) fn refound(
-    options: &Options,
-    dir: &DataDir,
-    identity: Identity,
-) -> Result<Identity, OpenError> {
+pub(super) fn refound(options: &Options, dir: &DataDir, identity: Identity) -> Result<Identity, OpenError> {
     // A setting that was left in the config file or the environment acts only once. Otherwise each restart would evict the other boards.
     let is_spent = options.is_force_persistent && identity.is_forced;
     if identity.becomes.is_some() {
@@ -105,7 +101,7 @@ fn convert(
         payload: Payload::Command { id: ProposalId::default(), data: command.encode() },
     });
     apply(&mut store, &*backend, entries.collect())?;
-    make_log(options, dir, (cluster, identity.member), &store)?;
+    make_log(options, dir, identity.member, &store)?;
     let goes_by_keys = found_ca(dir, &store, identity.member)?;
     log::warn!(
         "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index {}, revision {}; boards of \
@@ -231,13 +227,8 @@ fn flush(store: &mut Store, backend: &dyn Backend) -> Result<(), OpenError> {
     Ok(())
 }
 
-fn make_log(
-    options: &Options,
-    dir: &DataDir,
-    (cluster, member): (ClusterId, NodeId),
-    store: &Store,
-) -> Result<(), OpenError> {
-    let path = dir.wal();
+fn make_log(options: &Options, dir: &DataDir, member: NodeId, store: &Store) -> Result<(), OpenError> {
+    let (path, cluster) = (dir.wal(), store.cluster());
     unless_missing(fs::remove_dir_all(&path))
         .map_err(|error| io_error(&path, "cannot be removed", &error))?;
     sync_directory(dir.path()).map_err(|error| io_error(dir.path(), "cannot be synced", &error))?;
