@@ -34,7 +34,7 @@ use self::{
     member::{Line, Member},
     place::Place,
 };
-use crate::signal::{Job, finished};
+use crate::signal::{Job, finished, within};
 
 #[derive(Args)]
 pub(super) struct Demo {
@@ -135,12 +135,8 @@ impl Running {
                 Err(_) => future::pending().await,
             }
         };
-        let nothing = async {
-            Timer::after(LOOK_EVERY).await;
-            Happened::Nothing
-        };
         let wants = async { Happened::Wanted(finished(wanted).await) };
-        future::or(future::or(asked, wants), future::or(said, nothing)).await
+        within(LOOK_EVERY, future::or(future::or(asked, wants), said)).await.unwrap_or(Happened::Nothing)
     }
 
     /// Asks a member that can answer what the page wants.

@@ -95,13 +95,9 @@ struct Side {
 impl Side {
     fn new(role: &str, options: Options) -> Side {
         let name = format!("the {role} ({})", options.endpoints[0]);
-        Side {
-            client: Client::new(Options { answer_bytes_max: ANSWER_BYTES_MAX, ..options })
-                .for_bulk_transfers(),
-            name,
-            is_remote: false,
-            has_answered: Cell::new(false),
-        }
+        let client =
+            Client::new(Options { answer_bytes_max: ANSWER_BYTES_MAX, ..options }).for_bulk_transfers();
+        Side { client, name, is_remote: false, has_answered: Cell::new(false) }
     }
 
     fn halt(&self, error: ClientError) -> Halt {

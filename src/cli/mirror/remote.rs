@@ -87,11 +87,8 @@ impl Remote {
         let side = Side { is_remote: true, ..Side::new(role, self.options.clone()) };
         let Some(login) = &self.login else { return Ok(side) };
         let token = side.client.call(login).await.at(&side)?.token;
-        Ok(Side {
-            client: Client::new(Options { authorization: Some(token), ..side.client.options().clone() })
-                .for_bulk_transfers(),
-            ..side
-        })
+        let options = Options { authorization: Some(token), ..side.client.options().clone() };
+        Ok(Side { client: Client::new(options).for_bulk_transfers(), ..side })
     }
 }
 

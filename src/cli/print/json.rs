@@ -11,8 +11,8 @@ use crate::{
     },
 };
 
-pub(super) fn print(answer: &Answer<'_>, style: &Style, out: &mut Vec<u8>) -> bool {
-    let text = match answer {
+pub(super) fn text(answer: &Answer<'_>, style: &Style) -> String {
+    match answer {
         Answer::Get(response) => of(*response),
         Answer::Put(response) => of(*response),
         Answer::Delete(response) => of(*response),
@@ -90,10 +90,7 @@ pub(super) fn print(answer: &Answer<'_>, style: &Style, out: &mut Vec<u8>) -> bo
         Answer::Role(_, response) => of(*response),
         Answer::AuthChanged(_, response) => of(*response),
         Answer::LeaderMoved { .. } => Object::new().end(),
-    };
-    out.extend(text.as_bytes());
-    out.push(b'\n');
-    true
+    }
 }
 
 /// As Go writes the structs of protobuf: numbers and enums are numbers.

@@ -153,7 +153,7 @@ impl Style {
         let mut out = Vec::new();
         let known = match self.format {
             Format::Simple => simple::print(answer, self, &mut out),
-            Format::Json => json::print(answer, self, &mut out),
+            Format::Json => return Ok((json::text(answer, self) + "\n").into_bytes()),
             Format::Table => table::print(answer, &mut out),
             Format::Fields => fields::print(answer, &mut out),
         };

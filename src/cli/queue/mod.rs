@@ -70,10 +70,8 @@ async fn add(queue: &Queue<'_>, value: Option<OsString>) -> Result<(), Failure> 
         ));
     }
     let id = hex(&draw()[..8]);
-    queue
-        .client
-        .put(&PutRequest { key: queue.key("jobs", id.as_bytes()), value, ..PutRequest::default() })
-        .await?;
+    let request = PutRequest { key: queue.key("jobs", id.as_bytes()), value, ..PutRequest::default() };
+    queue.client.put(&request).await?;
     say(id)
 }
 
