@@ -2,8 +2,6 @@
 //!
 //! Nothing that can be as large as the store is held in memory: rows are read in slices and written as they arrive.
 
-#[cfg(feature = "grpc")]
-use super::rows::Plan;
 use super::{Serve, ServeInto, convert};
 use crate::{
     api::{
@@ -13,15 +11,10 @@ use crate::{
     },
     auth::Need,
     member::RangeReader,
-    rpc::{self, RequestOp, member},
+    rpc::{self, RequestOp, ResponseHeader, member},
     store::{self, RangeDone},
-    types::{
-        Command, DeleteOutcome, Error, KeyRange, KeyRev, Outcome, PutOutcome, Revision, TxnOp, TxnOutcome,
-        TxnPart, TxnRequest,
-    },
+    types::{Command, DeleteOutcome, Error, KeyRange, KeyRev, Outcome, Revision, TxnOp, TxnPart, TxnRequest},
 };
-
-const HEADER: &str = "\"header\":";
 
 impl ServeInto for rpc::RangeRequest {
     fn needs(&self) -> Needs {
@@ -35,15 +28,9 @@ impl ServeInto for rpc::RangeRequest {
         }
         let request = convert::range(self);
         store::check_range(&request)?;
-        let mut reader = api.member.range(request, serializable).await?;
+        let reader = api.member.range(request, serializable).await?;
         let header = api.header_at(reader.revision());
-        #[cfg(feature = "grpc")]
-        if let Some(grpc) = answer.as_grpc() {
-            let mut plan = Plan::response(header);
-            grpc.keep(plan.range(reader).await?);
-            return plan.send(api, grpc).await;
-        }
-        write_range(header, &mut reader, answer).await
+        respond(api, header, Body::Range(reader), answer).await
     }
 }
 
@@ -71,7 +58,13 @@ impl ServeInto for rpc::PutRequest {
             _ => None,
         };
         let Some(put) = put else { panic!("a put led to {:?}", applied.outcome) };
-        write_put(api, api.header_at(put.revision), put.prev, answer).await.map_err(Fault::after_write)
+        let header = api.header_at(put.revision);
+        if put.prev.is_none() {
+            answer.message(&rpc::PutResponse { header: Some(header), prev_kv: None });
+            return Ok(());
+        }
+        // Boxed, because few puts ask for the previous value.
+        Box::pin(respond(api, header, Body::Put(put.prev), answer)).await.map_err(Fault::after_write)
     }
 }
 
@@ -87,7 +80,9 @@ impl ServeInto for rpc::DeleteRangeRequest {
         let Outcome::Delete(delete) = &applied.outcome else {
             panic!("a delete led to {:?}", applied.outcome)
         };
-        write_delete(api, api.header_at(delete.revision), delete, answer).await.map_err(Fault::after_write)
+        respond(api, api.header_at(delete.revision), Body::Delete(delete), answer)
+            .await
+            .map_err(Fault::after_write)
     }
 }
 
@@ -110,8 +105,8 @@ impl ServeInto for rpc::TxnRequest {
         let writes = txn.writes();
         let applied = api.propose(Command::Txn(txn)).await?;
         let Outcome::Txn(txn) = &applied.outcome else { panic!("a txn led to {:?}", applied.outcome) };
-        let TxnOutcome { revision, succeeded, parts } = txn;
-        let written = write_txn(api, api.header_at(*revision), *succeeded, parts, answer).await;
+        let body = Body::Txn { succeeded: txn.succeeded, parts: &txn.parts };
+        let written = respond(api, api.header_at(txn.revision), body, answer).await;
         if writes { written.map_err(Fault::after_write) } else { written }
     }
 }
@@ -128,52 +123,103 @@ impl Serve for rpc::CompactionRequest {
     }
 }
 
-/// A PutResponse, with the previous value from the place that the outcome names.
-async fn write_put(
+/// The fields after the header of a response that can contain rows. It is written as JSON here, and as protobuf in `rows`.
+pub(super) enum Body<'a> {
+    Range(RangeReader),
+    /// Where to read the previous value, if the client asked for it.
+    Put(Option<KeyRev>),
+    Delete(&'a DeleteOutcome),
+    Txn {
+        succeeded: bool,
+        parts: &'a [TxnPart],
+    },
+}
+
+impl<'a> Body<'a> {
+    /// The response to one operation of a transaction. Its header has only a revision.
+    pub(super) async fn of_part(api: &Api, part: &'a TxnPart) -> Result<(ResponseHeader, Body<'a>), Error> {
+        let (revision, body) = match part {
+            TxnPart::Range { revision, range } => {
+                (*revision, Body::Range(api.member.range_at(range.clone()).await?))
+            }
+            TxnPart::Put(put) => (put.revision, Body::Put(put.prev)),
+            TxnPart::Delete(delete) => (delete.revision, Body::Delete(delete)),
+            TxnPart::Txn { succeeded, parts } => (Revision(0), Body::Txn { succeeded: *succeeded, parts }),
+        };
+        Ok((ResponseHeader { revision: revision.0, ..Default::default() }, body))
+    }
+
+    /// The protobuf number and the JSON key of this kind of response in a ResponseOp.
+    pub(super) fn field(&self) -> (u32, &'static str) {
+        match self {
+            Body::Range(_) => (1, "\"response_range\":"),
+            Body::Put(_) => (2, "\"response_put\":"),
+            Body::Delete(_) => (3, "\"response_delete_range\":"),
+            Body::Txn { .. } => (4, "\"response_txn\":"),
+        }
+    }
+}
+
+/// Writes a response in the client's encoding.
+async fn respond(
     api: &Api,
-    header: rpc::ResponseHeader,
-    prev: Option<KeyRev>,
+    header: ResponseHeader,
+    body: Body<'_>,
     answer: &mut Answer<'_, '_>,
 ) -> Result<(), Fault> {
-    let Some(prev) = prev else {
-        answer.message(&rpc::PutResponse { header: Some(header), prev_kv: None });
-        return Ok(());
-    };
     #[cfg(feature = "grpc")]
     if let Some(grpc) = answer.as_grpc() {
-        let mut plan = Plan::response(header);
-        plan.put(api, Some(prev)).await?;
+        let (mut plan, is_range) = (super::rows::Plan::response(header), matches!(body, Body::Range(_)));
+        let share = plan.body(api, body).await?;
+        if is_range {
+            grpc.keep(share);
+        }
         return plan.send(api, grpc).await;
     }
-    answer.keep(None);
-    let (record, share) = api.member.record(prev).await?;
-    answer.keep(share);
-    answer.out.push(b'{');
-    member(&mut answer.out, HEADER, &header);
-    rpc::key(&mut answer.out, "\"prev_kv\":");
-    answer.row(convert::key_value_at(record.as_record())).await?;
-    answer.out.push(b'}');
-    Ok(())
+    write_json(api, header, body, answer).await
 }
 
-/// A RangeResponse.
-async fn write_range(
-    header: rpc::ResponseHeader,
-    reader: &mut RangeReader,
+async fn write_json(
+    api: &Api,
+    header: ResponseHeader,
+    body: Body<'_>,
     answer: &mut Answer<'_, '_>,
 ) -> Result<(), Fault> {
     answer.out.push(b'{');
-    member(&mut answer.out, HEADER, &header);
-    let RangeDone { count, more } = write_rows("\"kvs\":", reader, answer).await?;
-    member(&mut answer.out, "\"more\":", &more);
-    member(&mut answer.out, "\"count\":", &count);
+    member(&mut answer.out, "\"header\":", &header);
+    match body {
+        Body::Range(mut reader) => {
+            let RangeDone { count, more } = write_rows("\"kvs\":[", &mut reader, answer).await?;
+            member(&mut answer.out, "\"more\":", &more);
+            member(&mut answer.out, "\"count\":", &count);
+        }
+        Body::Put(None) => {}
+        Body::Put(Some(prev)) => {
+            answer.keep(None);
+            let (record, share) = api.member.record(prev).await?;
+            answer.keep(share);
+            rpc::key(&mut answer.out, "\"prev_kv\":");
+            answer.row(convert::key_value_at(record.as_record())).await?;
+        }
+        Body::Delete(delete) => {
+            member(&mut answer.out, "\"deleted\":", &delete.deleted);
+            if let Some(prev) = &delete.prev {
+                answer.keep(None);
+                write_rows("\"prev_kvs\":[", &mut api.member.range_at(prev.clone()).await?, answer).await?;
+            }
+        }
+        Body::Txn { succeeded, parts } => {
+            member(&mut answer.out, "\"succeeded\":", &succeeded);
+            Box::pin(write_parts(api, parts, answer)).await?;
+        }
+    }
     answer.out.push(b'}');
     Ok(())
 }
 
-/// Writes a field with KeyValues; it is absent if there are none.
+/// Writes a field with KeyValues; it is absent if there are none. `opening` is its key and the opening bracket.
 async fn write_rows(
-    name: &str,
+    opening: &str,
     reader: &mut RangeReader,
     answer: &mut Answer<'_, '_>,
 ) -> Result<RangeDone, Fault> {
@@ -182,12 +228,8 @@ async fn write_rows(
         let slice = reader.next().await?;
         answer.keep(reader.take_share());
         for row in slice.rows.iter() {
-            if any {
-                answer.out.push(b',');
-            } else {
-                rpc::key(&mut answer.out, name);
-                answer.out.push(b'[');
-            }
+            // A comma, and before the first row also the field's name.
+            rpc::key(&mut answer.out, if any { "" } else { opening });
             any = true;
             answer.row(convert::key_value_at(row)).await?;
         }
@@ -203,89 +245,21 @@ async fn write_rows(
     }
 }
 
-/// A DeleteRangeResponse.
-async fn write_delete(
-    api: &Api,
-    header: rpc::ResponseHeader,
-    delete: &DeleteOutcome,
-    answer: &mut Answer<'_, '_>,
-) -> Result<(), Fault> {
-    #[cfg(feature = "grpc")]
-    if let Some(grpc) = answer.as_grpc() {
-        let mut plan = Plan::response(header);
-        plan.delete(api, delete).await?;
-        return plan.send(api, grpc).await;
-    }
-    answer.out.push(b'{');
-    member(&mut answer.out, HEADER, &header);
-    member(&mut answer.out, "\"deleted\":", &delete.deleted);
-    if let Some(prev) = &delete.prev {
-        answer.keep(None);
-        let mut reader = api.member.range_at(prev.clone()).await?;
-        write_rows("\"prev_kvs\":", &mut reader, answer).await?;
-    }
-    answer.out.push(b'}');
-    Ok(())
-}
-
-/// Writes a TxnResponse. It nests as deep as the request, which the store limits.
-async fn write_txn(
-    api: &Api,
-    header: rpc::ResponseHeader,
-    succeeded: bool,
-    parts: &[TxnPart],
-    answer: &mut Answer<'_, '_>,
-) -> Result<(), Fault> {
-    #[cfg(feature = "grpc")]
-    if let Some(grpc) = answer.as_grpc() {
-        let mut plan = Plan::response(header);
-        plan.txn(api, succeeded, parts).await?;
-        return plan.send(api, grpc).await;
-    }
-    answer.out.push(b'{');
-    member(&mut answer.out, HEADER, &header);
-    member(&mut answer.out, "\"succeeded\":", &succeeded);
+/// Writes the responses of a transaction. They nest as deep as the request, which the store limits.
+async fn write_parts(api: &Api, parts: &[TxnPart], answer: &mut Answer<'_, '_>) -> Result<(), Fault> {
     for (index, part) in parts.iter().enumerate() {
-        if index == 0 {
-            rpc::key(&mut answer.out, "\"responses\":");
-            answer.out.push(b'[');
-        } else {
-            answer.out.push(b',');
+        if matches!(part, TxnPart::Range { .. }) {
+            answer.keep(None);
         }
-        write_part(api, part, answer).await?;
+        let (header, body) = Body::of_part(api, part).await?;
+        rpc::key(&mut answer.out, if index == 0 { "\"responses\":[{" } else { "{" });
+        rpc::key(&mut answer.out, body.field().1);
+        write_json(api, header, body, answer).await?;
+        answer.out.push(b'}');
         answer.spill().await?;
     }
     if !parts.is_empty() {
         answer.out.push(b']');
     }
-    answer.out.push(b'}');
-    Ok(())
-}
-
-/// Writes a ResponseOp. Inner headers have only a revision.
-async fn write_part(api: &Api, part: &TxnPart, answer: &mut Answer<'_, '_>) -> Result<(), Fault> {
-    let inner = |revision: Revision| rpc::ResponseHeader { revision: revision.0, ..Default::default() };
-    match part {
-        TxnPart::Range { revision, range } => {
-            answer.keep(None);
-            let mut reader = api.member.range_at(range.clone()).await?;
-            answer.out.extend_from_slice(b"{\"response_range\":");
-            write_range(inner(*revision), &mut reader, answer).await?;
-        }
-        TxnPart::Put(PutOutcome { revision, prev }) => {
-            answer.out.extend_from_slice(b"{\"response_put\":");
-            write_put(api, inner(*revision), *prev, answer).await?;
-        }
-        TxnPart::Delete(delete) => {
-            answer.out.extend_from_slice(b"{\"response_delete_range\":");
-            write_delete(api, inner(delete.revision), delete, answer).await?;
-        }
-        TxnPart::Txn { succeeded, parts } => {
-            answer.out.extend_from_slice(b"{\"response_txn\":");
-            let header = rpc::ResponseHeader::default();
-            Box::pin(write_txn(api, header, *succeeded, parts, answer)).await?;
-        }
-    }
-    answer.out.push(b'}');
     Ok(())
 }

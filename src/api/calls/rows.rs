@@ -2,9 +2,7 @@
 //! response is planned first. Small ones are made whole by it. The rows of large ones are only measured, and read again when it is their
 //! turn to be sent: no response that can be as large as the store is in memory.
 
-use std::pin::Pin;
-
-use super::convert;
+use super::{convert, kv::Body};
 use crate::{
     api::{
         Api,
@@ -14,7 +12,7 @@ use crate::{
     member::RangeReader,
     rpc::{self, Message, proto::Writer},
     store::RangeDone,
-    types::{DeleteOutcome, KeyRev, PutOutcome, Revision, TxnPart},
+    types::{KeyRev, TxnPart},
 };
 
 /// Rows up to this size are not read again, and parts up to this size are sent together.
@@ -83,14 +81,42 @@ impl Plan {
         self.bytes += message.bytes;
     }
 
-    /// The fields of a RangeResponse after its header. Returns the memory of rows that were made at once.
-    pub(super) async fn range(&mut self, reader: RangeReader) -> Result<Option<Share>, Fault> {
-        let (RangeDone { count, more }, share) = self.rows(2, reader).await?;
-        self.write(|out| {
-            out.given(3, u64::from(more));
-            out.given(4, count);
-        });
-        Ok(share)
+    /// Appends the fields after the header. Returns the memory share of a range whose rows were encoded immediately.
+    pub(super) async fn body(&mut self, api: &Api, body: Body<'_>) -> Result<Option<Share>, Fault> {
+        match body {
+            Body::Range(reader) => {
+                let (RangeDone { count, more }, share) = self.rows(2, reader).await?;
+                self.write(|out| {
+                    out.given(3, u64::from(more));
+                    out.given(4, count);
+                });
+                return Ok(share);
+            }
+            Body::Put(None) => {}
+            Body::Put(Some(at)) => {
+                let (record, _share) = api.member.record(at).await?;
+                let row = convert::key_value_at(record.as_record());
+                let bytes = row_bytes(2, row);
+                if bytes <= self.whole_bytes.min(WHOLE_BYTES) {
+                    self.write(|out| out.nested(2, &|out| row.put_fields(out)));
+                } else {
+                    self.pieces.push(Piece::Row(2, at));
+                    self.bytes += bytes;
+                }
+            }
+            Body::Delete(delete) => {
+                self.write(|out| out.given(2, delete.deleted));
+                if let Some(prev) = &delete.prev {
+                    self.whole_bytes = self.whole_bytes.min(WHOLE_BYTES);
+                    self.rows(3, api.member.range_at(prev.clone()).await?).await?;
+                }
+            }
+            Body::Txn { succeeded, parts } => {
+                self.write(|out| out.given(2, u64::from(succeeded)));
+                Box::pin(self.parts(api, parts)).await?;
+            }
+        }
+        Ok(None)
     }
 
     /// Appends rows, each as a field.
@@ -120,77 +146,17 @@ impl Plan {
         }
     }
 
-    /// The fields of a PutResponse after its header.
-    pub(super) async fn put(&mut self, api: &Api, prev: Option<KeyRev>) -> Result<(), Fault> {
-        let Some(at) = prev else { return Ok(()) };
-        let (record, _share) = api.member.record(at).await?;
-        let row = convert::key_value_at(record.as_record());
-        let bytes = row_bytes(2, row);
-        if bytes <= self.whole_bytes.min(WHOLE_BYTES) {
-            self.write(|out| out.nested(2, &|out| row.put_fields(out)));
-        } else {
-            self.pieces.push(Piece::Row(2, at));
-            self.bytes += bytes;
+    /// Appends the responses of a transaction. They nest as deep as the request, which the store limits.
+    async fn parts(&mut self, api: &Api, parts: &[TxnPart]) -> Result<(), Fault> {
+        for part in parts {
+            let (header, body) = Body::of_part(api, part).await?;
+            let (mut op, mut response) = (self.inner(), self.inner().with(header));
+            let (field, _) = body.field();
+            response.body(api, body).await?;
+            op.nest(field, response);
+            self.nest(3, op);
         }
         Ok(())
-    }
-
-    /// The fields of a DeleteRangeResponse after its header.
-    pub(super) async fn delete(&mut self, api: &Api, delete: &DeleteOutcome) -> Result<(), Fault> {
-        self.write(|out| out.given(2, delete.deleted));
-        if let Some(prev) = &delete.prev {
-            self.whole_bytes = self.whole_bytes.min(WHOLE_BYTES);
-            self.rows(3, api.member.range_at(prev.clone()).await?).await?;
-        }
-        Ok(())
-    }
-
-    /// The fields of a TxnResponse after its header. It nests as deep as the request, which the store limits.
-    pub(super) fn txn<'a>(
-        &'a mut self,
-        api: &'a Api,
-        succeeded: bool,
-        parts: &'a [TxnPart],
-    ) -> Pin<Box<dyn Future<Output = Result<(), Fault>> + 'a>> {
-        Box::pin(async move {
-            self.write(|out| out.given(2, u64::from(succeeded)));
-            for part in parts {
-                let mut op = self.inner();
-                let (kind, response) = self.part(api, part).await?;
-                op.nest(kind, response);
-                self.nest(3, op);
-            }
-            Ok(())
-        })
-    }
-
-    /// A response within a ResponseOp, and its number there. Inner headers have only a revision.
-    async fn part(&self, api: &Api, part: &TxnPart) -> Result<(u32, Plan), Fault> {
-        let inner = |revision: Revision| {
-            self.inner().with(rpc::ResponseHeader { revision: revision.0, ..Default::default() })
-        };
-        Ok(match part {
-            TxnPart::Range { revision, range } => {
-                let mut plan = inner(*revision);
-                plan.range(api.member.range_at(range.clone()).await?).await?;
-                (1, plan)
-            }
-            TxnPart::Put(PutOutcome { revision, prev }) => {
-                let mut plan = inner(*revision);
-                plan.put(api, *prev).await?;
-                (2, plan)
-            }
-            TxnPart::Delete(delete) => {
-                let mut plan = inner(delete.revision);
-                plan.delete(api, delete).await?;
-                (3, plan)
-            }
-            TxnPart::Txn { succeeded, parts } => {
-                let mut plan = self.inner().with(rpc::ResponseHeader::default());
-                plan.txn(api, *succeeded, parts).await?;
-                (4, plan)
-            }
-        })
     }
 
     /// Sends a response. Nothing may be kept for it that others wait for.
