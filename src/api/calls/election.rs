@@ -8,11 +8,11 @@ use super::{Serve, ServeInto, ServeStream, convert, size, turn, turn::Turn, watc
 use crate::{
     api::{
         Api,
-        forms::{Answer, Ending, Fault, Lines, Refusal},
+        forms::{Answer, Fault, Lines, Refusal},
         rights::{Caller, Needs},
     },
     auth::Need,
-    http::{Closed, Room},
+    http::Room,
     member::{WatchId, WatchMessage, WatchNews, WatchRequest, WatchStream},
     recipes,
     rpc::{self, LeaderKey},
@@ -125,23 +125,13 @@ impl ServeStream for rpc::LeaderRequest {
     }
 
     /// Sends the leader and its value, then each new value and each new leader.
-    async fn serve(
-        api: &Api,
-        caller: &Caller,
-        lines: &mut Lines<'_, '_>,
-        ending: Ending,
-    ) -> Result<(), Closed> {
-        let observer = match lines.only_request().await {
-            Ok(request) => Observer::new(api, caller, request).await.map_err(Refusal::of_recipe),
-            Err(Fault::Refused(refusal)) => Err(refusal),
-            Err(Fault::Closed) => return Err(Closed),
-        };
-        let mut observer = match observer {
-            Ok(observer) => observer,
-            Err(refusal) => return lines.fail(&api.explain(refusal)).await,
-        };
+    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
+        let request =
+            lines.only_request().await.map_err(|fault| fault.map(|refusal| api.explain(refusal)))?;
+        let observer = Observer::new(api, caller, request).await;
+        let mut observer = observer.map_err(|refusal| api.explain(refusal.of_recipe()))?;
         let room = lines.room();
-        let mut end = ending.of_long(api);
+        let mut end = lines.ending.of_long(api);
         loop {
             let news = async { Some(observer.next(&room).await.map_err(Refusal::from)) };
             let gone = async { Some(Err(finished(&mut end).await)) };
@@ -150,8 +140,8 @@ impl ServeStream for rpc::LeaderRequest {
                 None
             };
             match future::or(ended, future::or(news, gone)).await {
-                None => return lines.end().await,
-                Some(Err(refusal)) => return lines.fail(&api.explain(refusal.of_recipe())).await,
+                None => return Ok(lines.end().await?),
+                Some(Err(refusal)) => return Err(api.explain(refusal.of_recipe()).into()),
                 Some(Ok((leader, revision))) => lines.respond(response(api, leader, revision)).await?,
             }
         }

@@ -4,11 +4,10 @@ use super::{Serve, ServeStream};
 use crate::{
     api::{
         Api,
-        forms::{Code, Ending, Fault, Lines, Refusal},
+        forms::{Code, Fault, Lines, Refusal},
         rights::{Caller, Needs, OfUsers},
     },
     auth::Need,
-    http::Closed,
     rpc::{HealthCheckRequest, HealthCheckResponse, ServingStatus},
 };
 
@@ -40,14 +39,10 @@ impl ServeStream for HealthCheckRequest {
     }
 
     /// The status never changes as long as there is an answer.
-    async fn serve(_: &Api, _: &Caller, lines: &mut Lines<'_, '_>, _: Ending) -> Result<(), Closed> {
-        let request = match lines.only_request().await {
-            Ok(request) => request,
-            Err(Fault::Refused(refusal)) => return lines.fail(&refusal).await,
-            Err(Fault::Closed) => return Err(Closed),
-        };
+    async fn serve(_: &Api, _: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
+        let request = lines.only_request().await?;
         lines.respond(HealthCheckResponse { status: status(&request) }).await?;
         while lines.receive().await? {}
-        lines.end().await
+        Ok(lines.end().await?)
     }
 }

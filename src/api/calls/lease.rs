@@ -4,7 +4,7 @@ use super::{Serve, ServeStream};
 use crate::{
     api::{
         Api,
-        forms::{Ending, Fault, Lines, Refusal},
+        forms::{Fault, Lines, Refusal},
         rights::{Caller, Needs, OfUsers},
     },
     auth::Need,
@@ -81,17 +81,13 @@ impl ServeStream for rpc::LeaseKeepAliveRequest {
     }
 
     /// One response for each request, in order; ends after the last request.
-    async fn serve(
-        api: &Api,
-        caller: &Caller,
-        lines: &mut Lines<'_, '_>,
-        ending: Ending,
-    ) -> Result<(), Closed> {
+    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
+        let ending = lines.ending;
         let late = async {
             ending.timeout().await;
             Err(Closed)
         };
-        future::or(keep_alive(api, caller, lines), late).await
+        Ok(future::or(keep_alive(api, caller, lines), late).await?)
     }
 }
 

@@ -8,11 +8,10 @@ use super::{Serve, ServeStream, convert};
 use crate::{
     api::{
         Api, CLUSTER_VERSION, SERVER_VERSION,
-        forms::{Ending, Fault, Lines, Refusal},
+        forms::{Fault, Lines, Refusal},
         rights::{Caller, Needs, OfUsers},
     },
     auth::Need,
-    http::Closed,
     member::{Content, Status},
     rpc::{
         self, DowngradeAction,
@@ -208,44 +207,29 @@ impl ServeStream for rpc::FullSnapshotRequest {
     }
 
     /// Sends the whole store in pieces, and the SHA-256 of all of them as the last one.
-    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>, _: Ending) -> Result<(), Closed> {
-        let sent = match lines.only_request().await {
-            Ok(request) => send_snapshot(api, caller, &request, lines).await,
-            Err(fault) => Err(fault),
+    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
+        let request: Self = lines.only_request().await?;
+        api.check(caller, || request.needs()).await?;
+        let content = if request.authority.is_empty() {
+            Content::Seen
+        } else {
+            match api.member.is_of_ca(&request.authority) {
+                Some(true) => Content::Whole,
+                Some(false) => return Err(Refusal::OTHER_CA.into()),
+                None => return Err(Refusal::NO_CA_KEY.into()),
+            }
         };
-        match sent {
-            Ok(()) => lines.end().await,
-            Err(Fault::Refused(refusal)) => lines.fail(&refusal).await,
-            Err(Fault::Closed) => Err(Closed),
+        let piece = |remaining_bytes, blob| rpc::SnapshotResponse { header: None, remaining_bytes, blob };
+        let mut reader = api.member.snapshot(content).await?;
+        let mut digest = Context::new(&SHA256);
+        while let Some(blob) = reader.next().await? {
+            digest.update(&blob);
+            lines.respond(piece(reader.remaining_bytes(), blob.into())).await?;
+            lines.room().wait().await;
         }
+        lines.respond(piece(0, digest.finish().as_ref().into())).await?;
+        Ok(lines.end().await?)
     }
-}
-
-async fn send_snapshot(
-    api: &Api,
-    caller: &Caller,
-    request: &rpc::FullSnapshotRequest,
-    lines: &mut Lines<'_, '_>,
-) -> Result<(), Fault> {
-    api.check(caller, || request.needs()).await?;
-    let content = if request.authority.is_empty() {
-        Content::Seen
-    } else {
-        match api.member.is_of_ca(&request.authority) {
-            Some(true) => Content::Whole,
-            Some(false) => return Err(Refusal::OTHER_CA.into()),
-            None => return Err(Refusal::NO_CA_KEY.into()),
-        }
-    };
-    let piece = |remaining_bytes, blob| rpc::SnapshotResponse { header: None, remaining_bytes, blob };
-    let mut reader = api.member.snapshot(content).await?;
-    let mut digest = Context::new(&SHA256);
-    while let Some(blob) = reader.next().await? {
-        digest.update(&blob);
-        lines.respond(piece(reader.remaining_bytes(), blob.into())).await?;
-        lines.room().wait().await;
-    }
-    Ok(lines.respond(piece(0, digest.finish().as_ref().into())).await?)
 }
 
 #[cfg(test)]

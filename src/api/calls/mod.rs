@@ -36,10 +36,9 @@ pub(in crate::api) use self::{
 use crate::{
     api::{
         Api,
-        forms::{Answer, Ending, Fault, Lines},
+        forms::{Answer, Fault, Lines},
         rights::{Caller, Needs},
     },
-    http::Closed,
     rpc::{self, Call, StreamCall, Target},
 };
 
@@ -64,12 +63,8 @@ trait ServeInto: Call {
 trait ServeStream: StreamCall + 'static {
     fn needs(&self) -> Needs;
 
-    async fn serve(
-        api: &Api,
-        caller: &Caller,
-        lines: &mut Lines<'_, '_>,
-        ending: Ending,
-    ) -> Result<(), Closed>;
+    /// A refusal is sent to the client and ends the stream.
+    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault>;
 }
 
 /// A call as its path leads to it.
@@ -94,11 +89,11 @@ enum Server {
     Stream(Stream),
 }
 
-type Unary = for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Answer<'_, '_>) -> Serving<'a, Fault>;
-type Stream = for<'a> fn(&'a Api, &'a Caller, &'a mut Lines<'_, '_>, Ending) -> Serving<'a, Closed>;
+type Unary = for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Answer<'_, '_>) -> Serving<'a>;
+type Stream = for<'a> fn(&'a Api, &'a Caller, &'a mut Lines<'_, '_>) -> Serving<'a>;
 
 /// Each call has a future of its own size, so that a small one takes little memory.
-type Serving<'a, E> = Pin<Box<dyn Future<Output = Result<(), E>> + 'a>>;
+type Serving<'a> = Pin<Box<dyn Future<Output = Result<(), Fault>> + 'a>>;
 
 const fn unary<C: Serve>() -> Row {
     row(C::TARGET, Server::Unary(serve::unary::<C>), || C::default().needs())
@@ -109,7 +104,8 @@ const fn into<C: ServeInto>() -> Row {
 }
 
 const fn stream<C: ServeStream>() -> Row {
-    row(C::TARGET, Server::Stream(serve::stream::<C>), || C::default().needs())
+    let serve: Stream = |api, caller, lines| Box::pin(C::serve(api, caller, lines));
+    row(C::TARGET, Server::Stream(serve), || C::default().needs())
 }
 
 const fn row(target: Target, server: Server, needs: fn() -> Needs) -> Row {

@@ -2,7 +2,7 @@
 
 use futures_lite::future;
 
-use super::{Row, Serve, ServeInto, ServeStream, Server, Serving, Stream, Unary, counters::Running};
+use super::{Row, Serve, ServeInto, Server, Serving, Stream, Unary, counters::Running};
 #[cfg(feature = "grpc")]
 use crate::api::forms::Grpc;
 use crate::{
@@ -21,7 +21,7 @@ pub(super) fn unary<'a, C: Serve>(
     caller: &'a Caller,
     body: Vec<u8>,
     answer: &'a mut Answer<'_, '_>,
-) -> Serving<'a, Fault> {
+) -> Serving<'a> {
     Box::pin(async move {
         let request: C = answer.request(&body)?;
         // The call may have to wait.
@@ -40,7 +40,7 @@ pub(super) fn into<'a, C: ServeInto>(
     caller: &'a Caller,
     body: Vec<u8>,
     answer: &'a mut Answer<'_, '_>,
-) -> Serving<'a, Fault> {
+) -> Serving<'a> {
     Box::pin(async move {
         let request: C = answer.request(&body)?;
         drop(body);
@@ -52,19 +52,10 @@ pub(super) fn into<'a, C: ServeInto>(
     })
 }
 
-pub(super) fn stream<'a, C: ServeStream>(
-    api: &'a Api,
-    caller: &'a Caller,
-    lines: &'a mut Lines<'_, '_>,
-    ending: Ending,
-) -> Serving<'a, Closed> {
-    Box::pin(C::serve(api, caller, lines, ending))
-}
-
 /// Locks and elections have codes of their own.
 fn as_in_etcd<C: Call>(fault: Fault) -> Fault {
     match C::TARGET.service {
-        service::LOCK | service::ELECTION => fault.of_recipe(),
+        service::LOCK | service::ELECTION => fault.map(Refusal::of_recipe),
         _ => fault,
     }
 }
@@ -235,17 +226,20 @@ impl Request<'_> {
             Err(Fault::Refused(refusal)) => refusal.code,
             Err(Fault::Closed) => Code::Canceled,
         });
-        let result = result.map_err(|fault| match fault {
-            Fault::Refused(refusal) => Fault::Refused(self.api.explain(refusal)),
-            Fault::Closed => Fault::Closed,
-        });
+        let result = result.map_err(|fault| fault.map(|refusal| self.api.explain(refusal)));
         answer.conclude(result).await
     }
 
     async fn stream(self, serve: Stream, mut lines: Lines<'_, '_>) -> Result<(), Closed> {
+        lines.ending = self.ending;
         let result = match self.check_learner() {
-            Err(error) => lines.fail(&error.into()).await,
-            Ok(()) => serve(self.api, self.caller, &mut lines, self.ending).await,
+            Err(error) => Err(error.into()),
+            Ok(()) => serve(self.api, self.caller, &mut lines).await,
+        };
+        let result = match result {
+            Ok(()) => Ok(()),
+            Err(Fault::Refused(refusal)) => lines.fail(&refusal).await,
+            Err(Fault::Closed) => Err(Closed),
         };
         self.running.end(if result.is_ok() { Code::Ok } else { Code::Canceled });
         result

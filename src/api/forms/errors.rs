@@ -425,10 +425,10 @@ impl Fault {
             .into()
     }
 
-    /// See `Refusal::of_recipe`.
-    pub(in crate::api) fn of_recipe(self) -> Fault {
+    /// Changes the refusal, if there is one.
+    pub(in crate::api) fn map(self, change: impl FnOnce(Refusal) -> Refusal) -> Fault {
         match self {
-            Fault::Refused(refusal) => Fault::Refused(refusal.of_recipe()),
+            Fault::Refused(refusal) => Fault::Refused(change(refusal)),
             Fault::Closed => Fault::Closed,
         }
     }

@@ -7,6 +7,7 @@
 use super::grpc::Grpc;
 use super::{
     answer::{JSON, bounded, reply_refusal},
+    ending::Ending,
     errors::{Fault, Refusal},
 };
 use crate::{
@@ -15,6 +16,8 @@ use crate::{
 };
 
 pub(in crate::api) struct Lines<'w, 'x> {
+    /// When the client's headers require the stream to end.
+    pub(in crate::api) ending: Ending,
     wire: Wire<'w, 'x>,
     /// Requests that have arrived, and how much of them was taken.
     arrived: Vec<u8>,
@@ -73,17 +76,17 @@ enum Wire<'w, 'x> {
 impl<'w, 'x> Lines<'w, 'x> {
     /// `arrived`: the body.
     pub(in crate::api) fn http(exchange: &'w mut Exchange<'x>, arrived: Vec<u8>) -> Lines<'w, 'x> {
-        Lines { wire: Wire::Http(exchange), arrived, taken: 0 }
+        Lines { ending: Ending::default(), wire: Wire::Http(exchange), arrived, taken: 0 }
     }
 
     /// `arrived`: the first message.
     pub(in crate::api) fn socket(socket: WebSocket<'w>, arrived: Vec<u8>) -> Lines<'w, 'x> {
-        Lines { wire: Wire::Socket(socket), arrived, taken: 0 }
+        Lines { ending: Ending::default(), wire: Wire::Socket(socket), arrived, taken: 0 }
     }
 
     #[cfg(feature = "grpc")]
     pub(in crate::api) fn grpc(grpc: &'w mut Grpc<'x>) -> Lines<'w, 'x> {
-        Lines { wire: Wire::Grpc(grpc, None), arrived: Vec::new(), taken: 0 }
+        Lines { ending: Ending::default(), wire: Wire::Grpc(grpc, None), arrived: Vec::new(), taken: 0 }
     }
 
     /// The client speaks gRPC, so what is written by hand has to be in its form.
@@ -269,32 +272,25 @@ impl Long<'_, '_, '_> {
     /// The bytes end between two characters.
     pub(in crate::api) async fn write(&mut self, bytes: &[u8]) -> Result<(), Closed> {
         self.out.extend_from_slice(bytes);
-        if self.out.len() < PIECE_BYTES {
-            return Ok(());
-        }
-        let out = std::mem::take(&mut self.out);
-        let begun = std::mem::replace(&mut self.begun, true);
-        match &mut self.lines.wire {
-            Wire::Http(exchange) => exchange.write(&out).await,
-            Wire::Socket(socket) => socket.send_part(out, !begun && self.place.is_first(), false).await,
-            #[cfg(feature = "grpc")]
-            Wire::Grpc(..) => unreachable!("{NOT_JSON}"),
-        }
+        if self.out.len() < PIECE_BYTES { Ok(()) } else { self.send(false).await }
     }
 
     pub(in crate::api) async fn end(mut self) -> Result<(), Closed> {
+        self.send(true).await
+    }
+
+    /// Sends the collected bytes. `is_end`: they complete the part.
+    async fn send(&mut self, is_end: bool) -> Result<(), Closed> {
+        let mut out = std::mem::take(&mut self.out);
+        let is_first = !std::mem::replace(&mut self.begun, true) && self.place.is_first();
+        let is_last = is_end && self.place.is_last();
         match &mut self.lines.wire {
             Wire::Http(exchange) => {
-                if self.place.is_last() {
-                    self.out.push(b'\n');
-                }
-                exchange.write(&self.out).await?;
-                exchange.end_chunk().await
+                out.extend(is_last.then_some(b'\n'));
+                exchange.write(&out).await?;
+                if is_end { exchange.end_chunk().await } else { Ok(()) }
             }
-            Wire::Socket(socket) => {
-                let is_first = !self.begun && self.place.is_first();
-                socket.send_part(self.out, is_first, self.place.is_last()).await
-            }
+            Wire::Socket(socket) => socket.send_part(out, is_first, is_last).await,
             #[cfg(feature = "grpc")]
             Wire::Grpc(..) => unreachable!("{NOT_JSON}"),
         }

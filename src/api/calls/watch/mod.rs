@@ -17,7 +17,7 @@ use super::ServeStream;
 use crate::{
     api::{
         Api,
-        forms::{Ending, Lines, Refusal},
+        forms::{Fault, Lines, Refusal},
         rights::{Caller, Needs},
     },
     auth::Need,
@@ -60,14 +60,9 @@ impl ServeStream for WatchRequest {
         })
     }
 
-    async fn serve(
-        api: &Api,
-        caller: &Caller,
-        lines: &mut Lines<'_, '_>,
-        ending: Ending,
-    ) -> Result<(), Closed> {
+    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
         if api.member.is_corrupt() {
-            return lines.fail(&Error::Corrupt.into()).await;
+            return Err(Error::Corrupt.into());
         }
         // Otherwise a watch that starts now could get events from before the start.
         api.member.replayed().await;
@@ -80,16 +75,13 @@ impl ServeStream for WatchRequest {
             telling: Telling::default(),
         };
         // One for the whole stream, so that its time does not start again with each message.
-        let mut end = ending.of_long(api);
+        let mut end = lines.ending.of_long(api);
         loop {
             // A request that has arrived during a message waits for its end, and the next one is not read before.
             let message_open = session.telling.is_open();
             // What is soon done is boxed, because a watch mostly waits, and then has no memory for it.
-            if !message_open
-                && lines.has_request()
-                && let Err(refusal) = Box::pin(session.requests(api, caller, lines)).await?
-            {
-                return lines.fail(&refusal).await;
+            if !message_open && lines.has_request() {
+                Box::pin(session.requests(api, caller, lines)).await?;
             }
             let may_hear = !lines.has_request();
             let said =
@@ -101,12 +93,12 @@ impl ServeStream for WatchRequest {
                 Turn::Said(more) => match more? {
                     true => {}
                     // An incomplete message must not look complete.
-                    false if message_open => return Err(Closed),
-                    false => return lines.end().await,
+                    false if message_open => return Err(Fault::Closed),
+                    false => return Ok(lines.end().await?),
                 },
-                Turn::Over(_) | Turn::News(Err(_)) if message_open => return Err(Closed),
-                Turn::Over(refusal) => return lines.fail(&api.explain(refusal)).await,
-                Turn::News(Err(error)) => return lines.fail(&error.into()).await,
+                Turn::Over(_) | Turn::News(Err(_)) if message_open => return Err(Fault::Closed),
+                Turn::Over(refusal) => return Err(api.explain(refusal).into()),
+                Turn::News(Err(error)) => return Err(error.into()),
                 Turn::News(Ok(message)) => Box::pin(session.tell(api, message, lines)).await?,
             }
         }
@@ -132,12 +124,7 @@ pub(in crate::api) async fn next(stream: &mut WatchStream, room: &Room) -> Resul
 impl Session {
     /// Handles the requests that have arrived. Refused if the first of them is invalid. As in etcd, an invalid one after a valid one
     /// is ignored, with everything that follows.
-    async fn requests(
-        &mut self,
-        api: &Api,
-        caller: &Caller,
-        lines: &mut Lines<'_, '_>,
-    ) -> Result<Result<(), Refusal>, Closed> {
+    async fn requests(&mut self, api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
         let mut is_first = true;
         while let Some(request) = lines.request::<WatchRequest>() {
             match request {
@@ -154,12 +141,12 @@ impl Session {
                         lines.respond(response).await?;
                     }
                 }
-                Err(refusal) if is_first => return Ok(Err(refusal)),
+                Err(refusal) if is_first => return Err(refusal.into()),
                 Err(_) => {}
             }
             is_first = false;
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// The response, if there is one.
