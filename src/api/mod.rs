@@ -22,6 +22,9 @@
 //!
 //! Not here: sockets, the details of JSON, files, decisions about data.
 
+// Builds without some features leave shared helpers unused. The full build still reports unused code.
+#![cfg_attr(not(all(feature = "gpio", feature = "grpc", feature = "page")), allow(unused))]
+
 mod calls;
 pub mod discovery;
 mod forms;

@@ -22,7 +22,6 @@ pub(super) enum Route {
     /// What follows `/services`.
     Services(String),
     /// What follows `/devices`, still percent-encoded.
-    #[cfg_attr(not(feature = "gpio"), expect(dead_code))]
     Devices(String),
     /// What follows `/self`.
     Own(String),

@@ -135,7 +135,6 @@ impl Row {
         self.is_decided_once
     }
 
-    #[cfg(feature = "grpc")]
     pub(in crate::api) fn may_last_long(&self) -> bool {
         self.is_turn || matches!(self.server, Server::Stream(_))
     }
@@ -219,7 +218,6 @@ pub(in crate::api) fn find(path: &str) -> Option<&'static Row> {
 }
 
 /// The call with a path such as `/etcdserverpb.KV/Range`.
-#[cfg(feature = "grpc")]
 pub(in crate::api) fn find_method(path: &str) -> Option<&'static Row> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     CALLS.iter().find(|row| row.target.method == method && row.target.service == service)

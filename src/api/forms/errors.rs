@@ -12,7 +12,6 @@ use crate::{
 /// The statuses of responses that do not come from a refused call.
 pub(in crate::api) mod status {
     pub(in crate::api) const OK: u16 = 200;
-    #[cfg(feature = "gpio")]
     pub(in crate::api) const ACCEPTED: u16 = 202;
     pub(in crate::api) const CREATED: u16 = 201;
     pub(in crate::api) const MOVED: u16 = 301;
@@ -23,7 +22,6 @@ pub(in crate::api) mod status {
     pub(in crate::api) const NOT_FOUND: u16 = 404;
     pub(in crate::api) const METHOD_NOT_ALLOWED: u16 = 405;
     pub(in crate::api) const PRECONDITION_FAILED: u16 = 412;
-    #[cfg(feature = "grpc")]
     pub(in crate::api) const UNSUPPORTED: u16 = 415;
     pub(in crate::api) const UNAVAILABLE: u16 = 503;
 }
@@ -42,7 +40,6 @@ pub(in crate::api) enum Code {
     FailedPrecondition = 9,
     OutOfRange = 11,
     Unimplemented = 12,
-    #[cfg(feature = "grpc")]
     Internal = 13,
     Unavailable = 14,
     DataLoss = 15,
@@ -55,9 +52,7 @@ impl Code {
         match self {
             Code::Ok => status::OK,
             Code::Canceled => 499,
-            Code::Unknown | Code::DataLoss => 500,
-            #[cfg(feature = "grpc")]
-            Code::Internal => 500,
+            Code::Unknown | Code::Internal | Code::DataLoss => 500,
             Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => status::BAD_REQUEST,
             Code::DeadlineExceeded => 504,
             Code::NotFound => status::NOT_FOUND,
@@ -83,7 +78,6 @@ impl Code {
             Code::FailedPrecondition => "FailedPrecondition",
             Code::OutOfRange => "OutOfRange",
             Code::Unimplemented => "Unimplemented",
-            #[cfg(feature = "grpc")]
             Code::Internal => "Internal",
             Code::Unavailable => "Unavailable",
             Code::DataLoss => "DataLoss",
@@ -397,7 +391,6 @@ impl From<InviteError> for Refusal {
     }
 }
 
-#[cfg(feature = "grpc")]
 impl From<rpc::proto::Malformed> for Refusal {
     fn from(error: rpc::proto::Malformed) -> Refusal {
         Refusal::told(Code::Internal, format!("grpc: error unmarshalling request: {error}"))

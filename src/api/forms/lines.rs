@@ -24,7 +24,6 @@ pub(in crate::api) struct Lines<'w, 'x> {
     taken: usize,
 }
 
-#[cfg(feature = "grpc")]
 const NOT_JSON: &str = "a client of gRPC gets no JSON";
 
 /// nginx would collect the messages, unless it is told otherwise.

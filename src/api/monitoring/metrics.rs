@@ -14,6 +14,7 @@ use crate::{
         monitoring::{Wear, process::Process},
         rights::Caller,
     },
+    device::{Level, Report, UNKNOWN},
     http::{Closed, Exchange, Head, Traffic},
     member::{Figures, PeerFigures, Status},
     types::{Error, Histogram, KeyRange, NodeId, RangeRequest},
@@ -22,7 +23,6 @@ use crate::{
 /// Like etcd's label, without the last part of the version.
 const CLUSTER_MINOR: &str = "3.5";
 
-#[cfg_attr(not(feature = "gpio"), expect(unused_variables))]
 pub(in crate::api) async fn handle(
     api: &Api,
     caller: &Caller,
@@ -112,9 +112,7 @@ impl Page {
         }
     }
 
-    #[cfg(feature = "gpio")]
-    fn device_states(&mut self, board: &str, reports: &[(String, crate::device::Report)]) {
-        use crate::device::{Level, Report, UNKNOWN};
+    fn device_states(&mut self, board: &str, reports: &[(String, Report)]) {
         let of = |value: fn(&Report) -> Option<f64>| {
             reports.iter().filter_map(move |(name, report)| {
                 let [board, name, unit] = [board, name, &report.device.unit].map(escape);

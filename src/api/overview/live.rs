@@ -2,12 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::services::Instance;
-#[cfg(feature = "page")]
-use crate::{services::of_key, store::Record};
+use crate::{
+    device::{DeviceName, House, ListedLine},
+    services::{Instance, of_key},
+    store::Record,
+};
 
 /// `instance` is null for one that is gone.
-#[cfg(feature = "page")]
 pub(in crate::api) fn service(record: &Record<'_>) -> Option<Value> {
     let (service, board) = of_key(record.key)?;
     Some(instance(service, board, Instance::parse(record.value).filter(|_| !record.tombstone)))
@@ -25,21 +26,17 @@ pub(in crate::api) fn instance(service: &str, board: &str, instance: Option<Inst
 }
 
 /// A device as `State` has it; null: it is gone.
-#[cfg(feature = "gpio")]
-pub(in crate::api) fn device(name: &crate::device::DeviceName, house: &crate::device::House) -> Value {
+pub(in crate::api) fn device(name: &DeviceName, house: &House) -> Value {
     json!({ "board": name.board, "name": name.name, "device": house.state(name) })
 }
 
 /// Only simulated lines matter here: the page can press them, and use the free ones.
-#[cfg(all(feature = "gpio", feature = "page"))]
-pub(in crate::api) fn lines(board: &str, house: &crate::device::House) -> Value {
+pub(in crate::api) fn lines(board: &str, house: &House) -> Value {
     let list = house.boards().find(|(name, _)| *name == board).and_then(|(_, list)| list);
     let lines = list.map(|list| &*list.lines).unwrap_or_default();
     let simulated = lines.iter().filter(|line| line.place.starts_with("simulated:"));
     let (free, used): (Vec<_>, Vec<_>) = simulated.partition(|line| line.user.is_empty());
-    let names = |lines: Vec<&crate::device::ListedLine>| {
-        lines.into_iter().map(|line| line.name.clone()).collect::<Vec<_>>()
-    };
+    let names = |lines: Vec<&ListedLine>| Vec::from_iter(lines.into_iter().map(|line| line.name.clone()));
     json!({ "board": board, "lines": { "used": names(used), "free": names(free) } })
 }
 
@@ -78,7 +75,7 @@ mod tests {
     #[cfg(all(feature = "gpio", feature = "page"))]
     #[test]
     fn simulated_lines() {
-        use crate::device::{BoardList, House, ListedLine};
+        use {BoardList, House, ListedLine};
         let line = |name: &str, place: &str, user: &str| ListedLine {
             name: name.into(),
             place: place.into(),
@@ -100,7 +97,7 @@ mod tests {
     }
 
     #[cfg(all(feature = "gpio", feature = "page"))]
-    fn lines_text(board: &str, house: &crate::device::House) -> String {
+    fn lines_text(board: &str, house: &House) -> String {
         super::lines(board, house).to_string()
     }
 }

@@ -23,7 +23,6 @@ use std::{rc::Rc, time::Duration};
 use serde_json::{Value, json};
 
 use self::others::Others;
-#[cfg(feature = "page")]
 pub(super) use self::others::ask_all;
 pub use self::{alerts::send_alerts, summary::summarize};
 use super::{

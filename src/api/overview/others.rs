@@ -110,7 +110,6 @@ fn own_access(member: &Member) -> Option<Security> {
 }
 
 /// Asks one board, at one of its addresses. Errors: a sentence that says why it does not tell.
-#[cfg(feature = "gpio")]
 pub(super) async fn of_board(member: &Member, board: &str, path: &str) -> Result<Value, String> {
     let members = member.members(false).await.map_err(|error| error.to_string())?;
     let info = members.into_iter().find(|info| info.name == board);
@@ -122,7 +121,6 @@ pub(super) async fn of_board(member: &Member, board: &str, path: &str) -> Result
 
 /// Asks all other boards at the same time, by https only, because `body` may hold a secret. Each has its name, the address at which it has
 /// answered, and its answer.
-#[cfg(feature = "page")]
 pub(in crate::api) async fn ask_all(
     member: &Member,
     path: &str,
@@ -142,7 +140,6 @@ pub(in crate::api) async fn ask_all(
     join_all(others.map(&ask)).await
 }
 
-#[cfg(any(feature = "gpio", feature = "page"))]
 async fn answer_of(
     board: &str,
     endpoints: Vec<Endpoint>,

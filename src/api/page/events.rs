@@ -67,7 +67,6 @@ const KEYS_REST: Duration = Duration::from_secs(1);
 const MESSAGES_MAX: usize = 16;
 
 /// The most devices in one event.
-#[cfg(feature = "gpio")]
 const DEVICES_MAX: usize = 200;
 
 const SERVICES_WATCH: WatchId = WatchId(0);

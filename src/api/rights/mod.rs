@@ -13,15 +13,10 @@ mod needs;
 mod passwords;
 mod permission;
 
-#[cfg(feature = "page")]
-pub(in crate::api) use self::cookie::{COOKIE, USER_COOKIE};
-#[cfg(feature = "grpc")]
-pub(in crate::api) use self::permission::authorization;
-#[cfg(feature = "gpio")]
-pub(in crate::api) use self::{named::client_name, needs::COMMAND_BYTES_MAX};
 pub(in crate::api) use self::{
-    named::named_client,
-    needs::{Needs, OfUsers},
+    cookie::{COOKIE, USER_COOKIE},
+    named::{client_name, named_client},
+    needs::{COMMAND_BYTES_MAX, Needs, OfUsers},
     passwords::Passwords,
-    permission::{Caller, unauthorized},
+    permission::{Caller, authorization, unauthorized},
 };

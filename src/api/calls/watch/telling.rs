@@ -63,7 +63,7 @@ impl Telling {
     pub(super) async fn part(
         &mut self,
         frame: &Frame,
-        #[cfg_attr(not(feature = "grpc"), expect(unused_variables))] source: (&WatchStream, &WatchRequest),
+        source: (&WatchStream, &WatchRequest),
         events: Vec<SharedEvent>,
         lines: &mut Lines<'_, '_>,
     ) -> Result<(), Closed> {
