@@ -1,7 +1,5 @@
 //! The secret of an access, and the forms in which clients send it.
 
-use std::fmt;
-
 use base64::{
     Engine,
     alphabet::STANDARD,
@@ -14,7 +12,8 @@ use crate::types::{from_hex, hex};
 pub const SECRET_BYTES: usize = 16;
 
 /// Chance makes it, so its hash reveals nothing about it, and need not be slow to compute.
-#[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
+#[display("{}", hex(_0))]
 #[debug("Secret")]
 pub struct Secret(pub [u8; SECRET_BYTES]);
 
@@ -24,13 +23,6 @@ impl Secret {
         let mut hash = [0; 32];
         hash.copy_from_slice(digest(&SHA256, &self.0).as_ref());
         hash
-    }
-}
-
-/// Shown as 32 hexadecimal digits.
-impl fmt::Display for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(self.0))
     }
 }
 

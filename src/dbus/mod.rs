@@ -46,18 +46,13 @@ const NO_AUTO_START: u8 = 2;
 
 const HEADER_BYTES: usize = 16;
 
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub enum Error {
     /// The connection cannot be used any more.
+    #[from]
     Lost(io::Error),
     /// The called service has returned an error of this name.
     Refused { name: String, text: String },
-}
-
-impl From<io::Error> for Error {
-    fn from(error: io::Error) -> Error {
-        Error::Lost(error)
-    }
 }
 
 /// The method of a call.

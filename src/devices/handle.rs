@@ -58,7 +58,7 @@ impl Done {
 }
 
 /// Why a command did not succeed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
 pub enum Failure {
     /// The device cannot do it. The command will never take effect.
     Device(String),
@@ -66,18 +66,13 @@ pub enum Failure {
     Away(String),
     /// The command may have taken effect, or may still do so.
     Unknown(String),
+    #[from]
     Cluster(Error),
 }
 
 impl Failure {
     pub(super) fn unknown(reason: &str) -> Failure {
         Failure::Unknown(format!("the outcome is unknown: {reason}. Check the device with `solder gpio get`"))
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Failure {
-        Failure::Cluster(error)
     }
 }
 

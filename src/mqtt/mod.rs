@@ -40,7 +40,9 @@ const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
-#[derive(Clone, PartialEq, Eq)]
+// The debug output is logged, so it omits the password.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("{}://{host}:{port}", if *tls == Tls::Off { "mqtt" } else { "mqtts" })]
 pub struct Broker {
     pub host: String,
     pub port: u16,
@@ -56,13 +58,6 @@ pub enum Tls {
     SystemCas,
     /// By the certificate of its CA, or its own, in this file.
     Ca(PathBuf),
-}
-
-/// Without the password.
-impl std::fmt::Debug for Broker {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}://{}:{}", self.tls, self.host, self.port)
-    }
 }
 
 impl Broker {

@@ -1,6 +1,6 @@
 //! The bytes of a connection with a broker, plain or by TLS, and why a handshake failed.
 
-use std::{fmt, io, net::TcpStream, sync::Arc, time::SystemTime};
+use std::{io, net::TcpStream, sync::Arc, time::SystemTime};
 
 use async_io::Async;
 use futures_lite::{AsyncRead, AsyncWrite};
@@ -157,13 +157,6 @@ fn expired(now: UnixTime, end: UnixTime, is_clock_set: bool) -> String {
             "its certificate has expired on {end}, before the release of this version of Solder: renew it. The clock of this board is \
              not set, which does not matter here"
         )
-    }
-}
-
-impl fmt::Display for Tls {
-    /// The scheme of its URLs.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == Tls::Off { "mqtt" } else { "mqtts" })
     }
 }
 

@@ -8,8 +8,6 @@
 //!                                     /_etcd/tokens/<token>                   a mark, to count tokens by
 //! ```
 
-use std::fmt;
-
 use crate::types::{Bytes, KeyRange, hex};
 
 const TOKEN_DIGITS: usize = 32;
@@ -28,14 +26,8 @@ pub(in crate::api) enum Place {
 }
 
 /// 32 hexadecimal digits that identify a future cluster.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, derive_more::Display)]
 pub struct Token(String);
-
-impl fmt::Display for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// Parses a path. `None`: it is not one of discovery.
 pub(in crate::api) fn find(path: &str) -> Option<Place> {

@@ -26,9 +26,10 @@ pub(in crate::api) mod status {
     pub(in crate::api) const UNAVAILABLE: u16 = 503;
 }
 
-/// gRPC's codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// gRPC's codes. They display as gRPC's names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub(in crate::api) enum Code {
+    #[display("OK")]
     Ok = 0,
     Canceled = 1,
     Unknown = 2,
@@ -61,27 +62,6 @@ impl Code {
             Code::Unimplemented => 501,
             Code::Unavailable => status::UNAVAILABLE,
             Code::Unauthenticated => status::UNAUTHORIZED,
-        }
-    }
-
-    /// As in the label `grpc_code` of etcd's metrics.
-    pub(in crate::api) fn name(self) -> &'static str {
-        match self {
-            Code::Ok => "OK",
-            Code::Canceled => "Canceled",
-            Code::Unknown => "Unknown",
-            Code::InvalidArgument => "InvalidArgument",
-            Code::DeadlineExceeded => "DeadlineExceeded",
-            Code::NotFound => "NotFound",
-            Code::PermissionDenied => "PermissionDenied",
-            Code::ResourceExhausted => "ResourceExhausted",
-            Code::FailedPrecondition => "FailedPrecondition",
-            Code::OutOfRange => "OutOfRange",
-            Code::Unimplemented => "Unimplemented",
-            Code::Internal => "Internal",
-            Code::Unavailable => "Unavailable",
-            Code::DataLoss => "DataLoss",
-            Code::Unauthenticated => "Unauthenticated",
         }
     }
 }

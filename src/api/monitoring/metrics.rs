@@ -307,7 +307,7 @@ impl Page {
         let (started, handled) = (counters.started.borrow(), counters.handled.borrow());
         let started = started.iter().map(|(&method, &(kind, count))| (call(method, kind), count));
         let handled = handled.iter().map(|(&(service, method, code), &(kind, count))| {
-            (format!("grpc_code=\"{}\",{}", code.name(), call((service, method), kind)), count)
+            (format!("grpc_code=\"{code}\",{}", call((service, method), kind)), count)
         });
         metrics! { self,
             counters "grpc_server_started_total" = started, "Total number of RPCs started on the server.";

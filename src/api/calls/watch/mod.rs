@@ -266,7 +266,7 @@ impl Session {
 fn reason(caller: &Caller, refusal: &Refusal) -> String {
     match caller {
         Caller::User(_) | Caller::Stranger(_) => {
-            format!("rpc error: code = {} desc = {}", refusal.code.name(), refusal.message)
+            format!("rpc error: code = {} desc = {}", refusal.code, refusal.message)
         }
         _ => refusal.text().into_owned(),
     }
