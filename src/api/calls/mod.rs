@@ -30,7 +30,11 @@ mod watch;
 use std::pin::Pin;
 
 pub(in crate::api) use self::{
-    convert::header, counters::Counters, maintenance::Hashes, size::check as check_size, turn::Turns,
+    convert::{alarm_type, header},
+    counters::Counters,
+    maintenance::Hashes,
+    size::check as check_size,
+    turn::Turns,
     watch::next as next_change,
 };
 use crate::{

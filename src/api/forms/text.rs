@@ -1,5 +1,7 @@
 //! Answers in plain text, for people and tools outside of etcd's calls.
 
+use std::fmt::Display;
+
 use crate::{
     api::{
         Api,
@@ -8,13 +10,22 @@ use crate::{
     http::{Closed, Exchange, Head},
 };
 
+pub(in crate::api) const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
+pub(in crate::api) const NO_STORE: (&str, &str) = ("Cache-Control", "no-store");
+
+/// The head of a successful JSON response outside of etcd's calls.
+pub(in crate::api) const fn json_head<'a>(headers: &'a [(&'a str, &'a str)]) -> Head<'a> {
+    Head { status: status::OK, content_type: "application/json", headers }
+}
+
+/// Sends JSON that must not be cached.
+pub(in crate::api) async fn send_json(exchange: &mut Exchange<'_>, json: impl Display) -> Result<(), Fault> {
+    Ok(exchange.reply(json_head(&[NO_STORE, NO_SNIFF]), json.to_string().as_bytes()).await?)
+}
+
 /// The head of a page of text.
 pub(in crate::api) fn text_head(status: u16) -> Head<'static> {
-    Head {
-        status,
-        content_type: "text/plain; charset=utf-8",
-        headers: &[("X-Content-Type-Options", "nosniff")],
-    }
+    Head { status, content_type: "text/plain; charset=utf-8", headers: &[NO_SNIFF] }
 }
 
 /// Answers with the error, if there was one.
@@ -42,8 +53,7 @@ pub(in crate::api) async fn method_not_allowed(
     exchange: &mut Exchange<'_>,
     allow: &str,
 ) -> Result<(), Closed> {
-    let headers = &[("Allow", allow), ("X-Content-Type-Options", "nosniff")];
-    let head = Head { headers, ..text_head(status::METHOD_NOT_ALLOWED) };
+    let head = Head { headers: &[("Allow", allow), NO_SNIFF], ..text_head(status::METHOD_NOT_ALLOWED) };
     exchange.reply(head, b"Method Not Allowed\n").await
 }
 

@@ -3,6 +3,7 @@
 use crate::{
     api::{
         Api, CLUSTER_VERSION, SERVER_VERSION,
+        calls::alarm_type,
         forms::{
             Refusal,
             query::{self, Query},
@@ -36,8 +37,7 @@ async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     let cluster = if api.member.cluster_level() == 0 { "not_decided" } else { CLUSTER_VERSION };
     let body = format!(r#"{{"etcdserver":"{SERVER_VERSION}","etcdcluster":"{cluster}"}}"#);
     let headers = &[("Solder-Version", env!("CARGO_PKG_VERSION"))];
-    let head = Head { status: status::OK, content_type: "application/json", headers };
-    exchange.reply(head, body.as_bytes()).await
+    exchange.reply(text::json_head(headers), body.as_bytes()).await
 }
 
 /// The same checks as in etcd: alarms, then the leader, then a read.
@@ -65,7 +65,11 @@ async fn sickness(api: &Api, excluded: &[&str], serializable: bool) -> Option<St
         Ok(status) => status,
         Err(error) => return Some(format!("RANGE ERROR:{error}")),
     };
-    let alarm = status.alarms.iter().map(|&(_, kind)| alarm_name(kind)).find(|name| !excluded.contains(name));
+    let alarm = status
+        .alarms
+        .iter()
+        .filter_map(|&(_, kind)| alarm_type(kind).name())
+        .find(|name| !excluded.contains(name));
     if let Some(name) = alarm {
         return Some(format!("ALARM {name}"));
     }
@@ -74,13 +78,6 @@ async fn sickness(api: &Api, excluded: &[&str], serializable: bool) -> Option<St
     }
     let error = read(api, serializable).await.err()?;
     Some(format!("RANGE ERROR:{error}"))
-}
-
-fn alarm_name(kind: AlarmKind) -> &'static str {
-    match kind {
-        AlarmKind::NoSpace => "NOSPACE",
-        AlarmKind::Corrupt => "CORRUPT",
-    }
 }
 
 /// Reads a single key.

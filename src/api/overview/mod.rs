@@ -27,12 +27,15 @@ pub(super) use self::others::ask_all;
 pub use self::{alerts::send_alerts, summary::summarize};
 use super::{
     Api,
-    forms::{Code, Fault, Refusal, status, text},
+    forms::{
+        Code, Fault, Refusal,
+        text::{self, send_json},
+    },
     rights::{Caller, Needs},
 };
 use crate::{
     auth::Need,
-    http::{Exchange, Head},
+    http::Exchange,
     services::{SERVICES, TROUBLES},
     signal::{Job, within},
     types::{Bytes, Error, KeyRange, RangeRequest},
@@ -69,20 +72,11 @@ pub(super) async fn read(
 ) -> Result<(), Fault> {
     match path {
         "/overview" => Box::pin(answer(api, caller, exchange)).await,
-        "/board" => {
-            let board = boards::own(api).await?;
-            send(exchange, &board).await
-        }
+        "/board" => send_json(exchange, boards::own(api).await?).await,
         #[cfg(feature = "gpio")]
         "/past" => past::answer(api, caller, exchange).await,
         _ => Ok(text::not_found(exchange).await?),
     }
-}
-
-pub(super) async fn send(exchange: &mut Exchange<'_>, answer: &Value) -> Result<(), Fault> {
-    let headers = &[("Cache-Control", "no-store"), ("X-Content-Type-Options", "nosniff")];
-    let head = Head { status: status::OK, content_type: "application/json", headers };
-    Ok(exchange.reply(head, answer.to_string().as_bytes()).await?)
 }
 
 /// The part of the keys below `prefix` that the client may read. `None`: none.
@@ -101,7 +95,7 @@ const OTHERS_WITHIN: Duration = Duration::from_secs(4);
 
 async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
     api.authorize(caller, Needs::of(Need::Known)).await?;
-    send(exchange, &collect(api, caller, true).await?).await
+    send_json(exchange, collect(api, caller, true).await?).await
 }
 
 /// `asks_others`: the other boards are asked for what only they know.

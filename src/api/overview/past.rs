@@ -6,7 +6,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Api, Caller, Exchange, Fault, others, send};
+use super::{Api, Caller, Exchange, Fault, others, send_json};
 use crate::{
     api::{
         forms::{Code, Refusal, query},
@@ -45,7 +45,7 @@ pub(super) async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'
         let told = others::of_board(&api.member, &device.board, &path).await;
         told.map_err(|why| Refusal::told(Code::Unavailable, why))?
     };
-    send(exchange, &told).await
+    send_json(exchange, told).await
 }
 
 fn json(told: &Told) -> Value {

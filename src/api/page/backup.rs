@@ -2,7 +2,7 @@
 
 use ring::digest::{Context, SHA256};
 
-use super::{Api, Caller, Exchange, Fault, Head, status};
+use super::{Api, Caller, Exchange, Fault, Head, NO_SNIFF, NO_STORE, status};
 use crate::{
     api::rights::{Needs, OfUsers},
     auth::Need,
@@ -16,11 +16,7 @@ pub(super) async fn download(api: &Api, caller: &Caller, exchange: &mut Exchange
     let mut reader = api.member.snapshot(Content::Seen).await?;
     let today = logging::now_utc().map_or(String::new(), |now| format!("-{}", &now[..10]));
     let disposition = format!("attachment; filename=\"solder{today}.db\"");
-    let headers = &[
-        ("Cache-Control", "no-store"),
-        ("Content-Disposition", &*disposition),
-        ("X-Content-Type-Options", "nosniff"),
-    ];
+    let headers = &[NO_STORE, ("Content-Disposition", &*disposition), NO_SNIFF];
     exchange.start(Head { status: status::OK, content_type: "application/octet-stream", headers }).await?;
     let room = exchange.room();
     let mut digest = Context::new(&SHA256);

@@ -3,7 +3,7 @@
 use qrcode::{Color, EcLevel, QrCode};
 use serde_json::json;
 
-use super::{Exchange, Fault, body, send, wrong};
+use super::{Exchange, Fault, body, send_json, wrong};
 
 /// `{"text":".."}` becomes `{"rows":["1110..",..]}`.
 pub(super) async fn answer(exchange: &mut Exchange<'_>) -> Result<(), Fault> {
@@ -14,5 +14,5 @@ pub(super) async fn answer(exchange: &mut Exchange<'_>) -> Result<(), Fault> {
     let colors = code.to_colors();
     let row = |row: &[Color]| row.iter().map(|module| module.select('1', '0')).collect::<String>();
     let rows: Vec<String> = colors.chunks(code.width()).map(row).collect();
-    send(exchange, &json!({ "rows": rows })).await
+    send_json(exchange, json!({ "rows": rows })).await
 }

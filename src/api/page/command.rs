@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{Api, Caller, Exchange, Fault, body, send, wrong};
+use super::{Api, Caller, Exchange, Fault, body, send_json, wrong};
 use crate::{
     api::rest::devices::{client, command, order, overview, withdraw},
     device::{Automation, DeviceName, Part},
@@ -26,9 +26,9 @@ pub(super) async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     };
     match done {
         // The page gets the state from its events, like that of every other device.
-        Ok(()) => send(exchange, &json!({})).await,
+        Ok(()) => send_json(exchange, json!({})).await,
         Err(Fault::Refused(refusal)) => {
-            send(exchange, &json!({ "error": api.explain(refusal).text() })).await
+            send_json(exchange, json!({ "error": api.explain(refusal).text() })).await
         }
         Err(fault) => Err(fault),
     }
@@ -48,5 +48,5 @@ pub(super) async fn check_automation(
     let automation = Automation::parse(&part, value).map_err(wrong)?;
     api.check_value(caller, &output.key(&part), value.as_bytes()).await?;
     overview(api, caller, false).await?.check(&output, &part, &automation).map_err(wrong)?;
-    send(exchange, &json!({ "value": automation.to_string() })).await
+    send_json(exchange, json!({ "value": automation.to_string() })).await
 }

@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 use crate::{api::rest::devices::Readable, device::Changed, devices::Follower};
 
 use super::{
-    Api, Caller, Exchange, Fault, Head, Refusal, below, bytes_of,
+    Api, Caller, Exchange, Fault, Head, NO_SNIFF, NO_STORE, Refusal, bytes_of,
     overview::{
         self,
         boards::{self, Seen},
@@ -48,7 +48,7 @@ use crate::{
     services::SERVICES,
     signal::{Job, finished},
     store::RevRecord,
-    types::{Bytes, Error, RangeRequest, Revision},
+    types::{Bytes, Error, KeyRange, RangeRequest, Revision},
 };
 
 /// How often boards are looked at.
@@ -118,7 +118,7 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     api.authorize(caller, Needs::of(Need::Known)).await?;
     api.member.replayed().await;
     let prefix = query.first("keys").map(bytes_of).transpose()?;
-    let headers = &[("Cache-Control", "no-store"), UNBUFFERED, ("X-Content-Type-Options", "nosniff")];
+    let headers = &[NO_STORE, UNBUFFERED, NO_SNIFF];
     exchange.start(Head { status: status::OK, content_type: "text/event-stream", headers }).await?;
     let now = Instant::now();
     let mut live = Live {
@@ -230,8 +230,9 @@ impl Live<'_, '_> {
 
     /// Sends all services, and watches them from there on.
     async fn begin_services(&mut self, caller: &Caller) -> Result<(), Fault> {
-        let range =
-            below(&readable(caller, SERVICES.as_bytes()).unwrap_or_else(|| SERVICES.as_bytes().into()));
+        let range = KeyRange::prefix(
+            &readable(caller, SERVICES.as_bytes()).unwrap_or_else(|| SERVICES.as_bytes().into()),
+        );
         if let Err(refusal) = self.api.authorize(caller, Needs::of(Need::Read(range.clone()))).await {
             return self.deny("services", &refusal).await;
         }
@@ -255,7 +256,7 @@ impl Live<'_, '_> {
     async fn look_at_keys(&mut self, prefix: Bytes, caller: &Caller) -> Result<(), Fault> {
         // An access to one prefix begins there.
         let prefix = readable(caller, &prefix).unwrap_or(prefix);
-        let range = below(&prefix);
+        let range = KeyRange::prefix(&prefix);
         if let Err(refusal) = self.api.authorize(caller, Needs::of(Need::Read(range.clone()))).await {
             return self.deny("keys", &refusal).await;
         }
@@ -398,7 +399,7 @@ impl Live<'_, '_> {
             && let Some((_, revision)) = view.again.take_if(|(at, _)| *at <= now)
         {
             view.watch = WatchId(view.watch.0 + 1);
-            self.stream.create(view.watch, changes_after(below(&view.prefix), revision))?;
+            self.stream.create(view.watch, changes_after(KeyRange::prefix(&view.prefix), revision))?;
         }
         if self.told_at + ALIVE_EVERY <= now { self.send("alive", &json!({})).await } else { Ok(()) }
     }

@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::json;
 
-use super::{Api, Caller, Exchange, Fault, Refusal, below, key_in, readable, send, tree::text};
+use super::{Api, Caller, Exchange, Fault, Refusal, key_in, readable, send_json, tree::text};
 use crate::{
     api::{
         forms::{Code, query},
@@ -15,7 +15,7 @@ use crate::{
     },
     auth::Need,
     member::{WatchId, WatchNews, changes_after, changes_in},
-    types::{Bytes, Revision, hex},
+    types::{Bytes, KeyRange, Revision, hex},
 };
 
 /// As many as a person reads.
@@ -33,7 +33,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let query = query::strict(exchange.query(), &["below"])?;
     let asked = key_in(&query, "below")?;
     let prefix = readable(caller, &asked).unwrap_or(asked);
-    let range = below(&prefix);
+    let range = KeyRange::prefix(&prefix);
     api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
     let begun = Instant::now();
     let mut stream = api.member.watch_stream();
@@ -70,5 +70,5 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     newest.sort_by_key(|(_, deleted)| std::cmp::Reverse(*deleted));
     let entry = |(key, deleted): &(Bytes, Revision)| json!({ "key": hex(key), "text": text(&key[prefix.len()..]), "deleted": deleted.0 });
     let entries: Vec<_> = newest.iter().take(ENTRIES_MAX).map(entry).collect();
-    send(exchange, &json!({ "entries": entries })).await
+    send_json(exchange, json!({ "entries": entries })).await
 }

@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::{Api, Caller, Exchange, Fault, Refusal, body, bytes_of, key_in, send, tree::text, words, wrong};
+use super::{
+    Api, Caller, Exchange, Fault, Refusal, body, bytes_of, key_in, send_json, tree::text, words, wrong,
+};
 use crate::{
     api::{
         forms::{Code, query},
@@ -52,7 +54,7 @@ pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>)
         ..RangeRequest::default()
     })?;
     let Some(row) = at(api, &key, Revision(0)).await? else {
-        return send(exchange, &json!({ "key": hex(&key), "text": text(&key), "isGone": true })).await;
+        return send_json(exchange, json!({ "key": hex(&key), "text": text(&key), "isGone": true })).await;
     };
     let mut answer = value(api, &row.as_record());
     answer["key"] = json!(hex(&key));
@@ -62,7 +64,7 @@ pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>)
     if !row.lease.is_none() {
         answer["lease"] = json!(lease(api, row.lease).await);
     }
-    send(exchange, &answer).await
+    send_json(exchange, answer).await
 }
 
 /// Only the leader counts the time of leases, so without one it is not known.
@@ -106,7 +108,7 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
             Err(error) => return Err(error.into()),
         }
     }
-    send(exchange, &json!({ "versions": versions, "before": before, "end": end })).await
+    send_json(exchange, json!({ "versions": versions, "before": before, "end": end })).await
 }
 
 /// The key and the revision that the page shows; 0: there is no such key.
@@ -154,7 +156,9 @@ async fn only_if_shown(
     };
     let txn = TxnRequest { compare: vec![is_shown], success: vec![op], failure: Vec::new() };
     match api.propose(Command::Txn(txn)).await?.outcome {
-        Outcome::Txn(txn) if txn.succeeded => send(exchange, &json!({ "revision": txn.revision.0 })).await,
+        Outcome::Txn(txn) if txn.succeeded => {
+            send_json(exchange, json!({ "revision": txn.revision.0 })).await
+        }
         _ => {
             let why = match shown {
                 Revision(0) => "there is such a key already: nothing was changed",

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Api, Exchange, Fault, Head, Refusal, body, files, status, wrong};
+use super::{Api, Exchange, Fault, NO_SNIFF, NO_STORE, Refusal, body, files, text, wrong};
 use crate::{
     api::{
         forms::Code,
@@ -66,8 +66,6 @@ async fn grant(exchange: &mut Exchange<'_>, cookie: &str, token: &str, answer: V
     let secure = if exchange.is_tls() { "Secure; " } else { "" };
     let cookie =
         format!("{cookie}={token}; Path=/page/; Max-Age={KEPT_S}; {secure}HttpOnly; SameSite=Strict");
-    let headers =
-        &[("Set-Cookie", &*cookie), ("Cache-Control", "no-store"), ("X-Content-Type-Options", "nosniff")];
-    let head = Head { status: status::OK, content_type: "application/json", headers };
-    Ok(exchange.reply(head, answer.to_string().as_bytes()).await?)
+    let headers = [("Set-Cookie", &*cookie), NO_STORE, NO_SNIFF];
+    Ok(exchange.reply(text::json_head(&headers), answer.to_string().as_bytes()).await?)
 }

@@ -38,15 +38,20 @@ pub(super) use self::{files::is_wanted, login::is_open};
 use crate::{
     api::{
         Api, calls,
-        forms::{Code, Fault, Refusal, query::Query, status, text},
+        forms::{
+            Code, Fault, Refusal,
+            query::Query,
+            status,
+            text::{self, NO_SNIFF, NO_STORE, send_json},
+        },
         monitoring::words,
-        overview::{self, readable, send},
+        overview::{self, readable},
         rest::wrong,
         rights::Caller,
     },
     http::{Closed, Exchange, Head},
     member::draw,
-    types::{Bytes, Error, KeyRange, hex},
+    types::{Bytes, Error, hex},
 };
 
 /// The header with the token.
@@ -155,8 +160,4 @@ fn bytes_of(digits: &str) -> Result<Bytes, Refusal> {
 /// A key in the query. Empty if it is not there.
 fn key_in(query: &Query, name: &str) -> Result<Bytes, Refusal> {
     bytes_of(query.first(name).unwrap_or_default())
-}
-
-fn below(prefix: &[u8]) -> KeyRange {
-    KeyRange::prefix(prefix)
 }

@@ -17,7 +17,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::{Api, Caller, Exchange, Fault, body, send, told, wrong};
+use super::{Api, Caller, Exchange, Fault, body, send_json, told, wrong};
 use crate::{
     api::overview,
     auth::{Credential, Secret},
@@ -72,7 +72,7 @@ pub(super) async fn keep(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let code = Credential { name: credential.access().to_owned(), secret: Secret(draw()) };
     let answer = json!({ "code": code.token() });
     api.page.onward.keep(Kept { code, token: token.to_owned(), since: Instant::now() });
-    send(exchange, &answer).await
+    send_json(exchange, answer).await
 }
 
 /// The pages on which this browser can go on. None without a cookie: then it needs none, or has another way in.
@@ -89,5 +89,5 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
             pages.extend(code.map(|code| json!({ "board": board, "url": format!("{url}/#{code}") })));
         }
     }
-    send(exchange, &json!({ "pages": pages })).await
+    send_json(exchange, json!({ "pages": pages })).await
 }

@@ -5,7 +5,7 @@
 use memchr::memmem;
 use serde_json::{Value, json};
 
-use super::{Api, Caller, Exchange, Fault, below, key_in, readable, send, wrong};
+use super::{Api, Caller, Exchange, Fault, key_in, readable, send_json, wrong};
 use crate::{
     api::{forms::query, rights::Needs},
     auth::Need,
@@ -41,14 +41,14 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     // An access to one prefix begins there.
     let asked = key_in(&query, "below")?;
     let prefix = readable(caller, &asked).unwrap_or(asked);
-    let range = below(&prefix);
+    let range = KeyRange::prefix(&prefix);
     api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
     let from = key_in(&query, "from")?;
     let listed = read(api, &prefix, KeyRange { key: from.max(range.key), ..range }).await?;
     let next = listed.next.map(hex);
-    send(
+    send_json(
         exchange,
-        &json!({ "below": hex(&prefix), "text": text(&prefix), "entries": listed.entries, "next": next }),
+        json!({ "below": hex(&prefix), "text": text(&prefix), "entries": listed.entries, "next": next }),
     )
     .await
 }
@@ -87,7 +87,7 @@ async fn read(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listed, E
             return Ok(listed);
         }
         if let Some(folder) = folder {
-            let behind = below(&folder).range_end;
+            let behind = KeyRange::prefix(&folder).range_end;
             // There is no key behind the last prefix of all.
             if behind[..] == [0] {
                 return Ok(listed);
@@ -133,7 +133,7 @@ pub(super) async fn find(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     if wanted.is_empty() {
         return Err(wrong("text: there is nothing to search for").into());
     }
-    let range = below(&readable(caller, b"").unwrap_or_default());
+    let range = KeyRange::prefix(&readable(caller, b"").unwrap_or_default());
     api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
     let range = KeyRange { key: key_in(&query, "from")?.max(range.key), ..range };
     let request =
@@ -159,7 +159,7 @@ pub(super) async fn find(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
             break;
         }
     }
-    send(exchange, &json!({ "entries": entries, "searched": searched, "next": next })).await
+    send_json(exchange, json!({ "entries": entries, "searched": searched, "next": next })).await
 }
 
 #[cfg(test)]

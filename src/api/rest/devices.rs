@@ -19,14 +19,17 @@ use serde_json::json;
 use crate::{
     api::{
         Api,
-        forms::{Code, Fault, Refusal, query, refuse, status, text},
+        forms::{
+            Code, Fault, Refusal, query, refuse,
+            text::{self, send_json},
+        },
         rest::wrong,
         rights::{COMMAND_BYTES_MAX, Caller, Needs, client_name},
     },
     auth::Need,
     device::{Action, DEVICES, DeviceName, House, Level, Overview, Part},
     devices::{Client, Command, Done, Failure, View, When, dangling, find, sensor_names},
-    http::{BodyError, Closed, Exchange, Head},
+    http::{BodyError, Closed, Exchange},
     input,
     types::{Bytes, KeyRange},
 };
@@ -70,17 +73,17 @@ async fn read(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_
             if let Some(own) = overview.boards.get_mut(&api.member.name()) {
                 own.sensors = smol::unblock(sensor_names).await;
             }
-            serde_json::to_vec(&overview)
+            serde_json::to_string(&overview)
         }
         name => {
             let device = found(name, &overview)?;
             let state = overview.devices.get(&device.to_string());
             let state =
                 state.ok_or_else(|| Refusal::told(Code::NotFound, format!("{device} is a free line")))?;
-            serde_json::to_vec(state)
+            serde_json::to_string(state)
         }
     };
-    reply(exchange, &text.expect("texts and numbers")).await
+    send_json(exchange, text.expect("texts and numbers")).await
 }
 
 /// What the client may read of all devices. `is_newest`: with every change that was acknowledged before.
@@ -181,14 +184,14 @@ async fn change(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<
         "device": device.to_string(), "state": done.state, "shared": done.is_shared, "quorum": api.member.is_current(),
         "pulsed": is_pulse, "notes": overview.notes,
     });
-    reply(exchange, answer.to_string().as_bytes()).await
+    send_json(exchange, answer).await
 }
 
 async fn cancel(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
     query::strict(exchange.query(), &[])?;
     let device = found(name, &overview(api, caller, false).await?)?;
     withdraw(api, caller, &device).await?;
-    reply(exchange, json!({ "device": device.to_string() }).to_string().as_bytes()).await
+    send_json(exchange, json!({ "device": device.to_string() })).await
 }
 
 /// Withdraws a command that its board has not seen.
@@ -250,12 +253,6 @@ pub(in crate::api) fn command(text: &str) -> Result<Command, String> {
 fn found(name: &str, overview: &Overview) -> Result<DeviceName, Refusal> {
     let name = crate::http::decode_path(name).map_err(|_| Refusal::ESCAPE)?;
     find(&String::from_utf8_lossy(&name), overview).map_err(|error| Refusal::told(Code::NotFound, error))
-}
-
-async fn reply(exchange: &mut Exchange<'_>, text: &[u8]) -> Result<(), Fault> {
-    let headers = &[("Cache-Control", "no-store"), ("X-Content-Type-Options", "nosniff")];
-    let head = Head { status: status::OK, content_type: "application/json", headers };
-    Ok(exchange.reply(head, text).await?)
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ use crate::{
     api::{
         Api, LARGE_BYTES,
         calls::next_change,
-        forms::{Fault, Refusal, UNBUFFERED, status},
+        forms::{Fault, Refusal, UNBUFFERED, status, text::NO_SNIFF},
         rest::line,
     },
     http::{Closed, Exchange, Head},
@@ -60,12 +60,8 @@ pub(in crate::api) async fn watch(
     let progress_notify = Some(KEEP_ALIVE);
     let request = WatchRequest { range, start, progress_notify, ..WatchRequest::default() };
     stream.create(WatchId(0), request)?;
-    let headers = &[
-        ("Cache-Control", "no-cache"),
-        UNBUFFERED,
-        ("X-Content-Type-Options", "nosniff"),
-        ("Content-Security-Policy", "sandbox"),
-    ];
+    let headers =
+        &[("Cache-Control", "no-cache"), UNBUFFERED, NO_SNIFF, ("Content-Security-Policy", "sandbox")];
     exchange.start(Head { status: status::OK, content_type: "text/event-stream", headers }).await?;
     let room = exchange.room();
     exchange.chunk(format!(": watching from revision {start}\n\n").as_bytes()).await?;
@@ -108,10 +104,8 @@ pub(in crate::api) async fn watch(
 fn resumed(exchange: &Exchange<'_>) -> Result<Option<Revision>, Refusal> {
     let Some(id) = exchange.header("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
     let id = std::str::from_utf8(id).ok().and_then(|text| text.trim().parse::<i64>().ok());
-    match id.and_then(|id| id.checked_add(1)) {
-        Some(start) => Ok(Some(Revision(start))),
-        None => Err(Refusal::REVISION),
-    }
+    let start = id.and_then(|id| id.checked_add(1)).ok_or(Refusal::REVISION)?;
+    Ok(Some(Revision(start)))
 }
 
 fn text(revision: Revision, news: &WatchNews) -> Vec<u8> {

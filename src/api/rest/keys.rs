@@ -21,7 +21,7 @@
 use crate::{
     api::{
         Api, LARGE_BYTES,
-        forms::{Fault, Refusal, query, status, text, text::text_head},
+        forms::{Fault, Refusal, query, status, text, text::NO_SNIFF, text::text_head},
         rest::{events, line, wrong},
         rights::{Caller, Needs, named_client},
     },
@@ -40,7 +40,7 @@ const VALUE_TYPE: &str = "application/octet-stream";
 const LINES_TYPE: &str = "application/x-ndjson";
 /// Lets scripts of pages that `--cors` allows read it.
 const FOR_PAGES: (&str, &str) = ("Access-Control-Expose-Headers", "ETag");
-const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
+
 /// If a browser should show a value in spite of its type, no script in it runs.
 const SANDBOX: (&str, &str) = ("Content-Security-Policy", "sandbox");
 
@@ -94,10 +94,7 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let range = range_of(key_of(path)?, is_prefix);
     api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
     if query.switch("watch")? {
-        let start = match query.first("rev") {
-            Some(text) => Some(text.parse().map_err(|_| Refusal::REVISION)?),
-            None => None,
-        };
+        let start = query.first("rev").map(str::parse).transpose().map_err(|_| Refusal::REVISION)?;
         return events::watch(api, range, start.map(Revision), exchange).await;
     }
     if query.first("rev").is_some() {
@@ -113,8 +110,7 @@ async fn value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Resul
     let slice = reader.next().await?;
     exchange.keep(reader.take_share());
     let Some(row) = slice.rows.iter().next() else {
-        exchange.reply(text_head(status::NOT_FOUND), b"key not found\n").await?;
-        return Ok(());
+        return Ok(exchange.reply(text_head(status::NOT_FOUND), b"key not found\n").await?);
     };
     let tag = etag(row.rev.main);
     let unchanged = exchange.header("if-none-match").is_some_and(|tags| names(tags, &tag));
@@ -184,7 +180,7 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     api.authorize(caller, Needs::of_put(&key)).await?;
     let ttl = query.first("ttl").map(ttl_s).transpose()?;
     let condition = condition(exchange)?;
-    let value = body(api, exchange).await?;
+    let value = exchange.body(api.options.request_bytes_max).await?;
     api.check_value(caller, &key, &value).await?;
     #[cfg(feature = "gpio")]
     if condition == Condition::Always
@@ -260,8 +256,7 @@ async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<
         None => return precondition_failed(exchange).await,
     };
     if is_prefix {
-        let head = Head { status: status::OK, content_type: "application/json", headers: &[] };
-        exchange.reply(head, format!("{{\"deleted\":{deleted}}}\n").as_bytes()).await?;
+        exchange.reply(text::json_head(&[]), format!("{{\"deleted\":{deleted}}}\n").as_bytes()).await?;
     } else if deleted == 0 {
         exchange.reply(text_head(status::NOT_FOUND), b"key not found\n").await?;
     } else {
@@ -372,10 +367,6 @@ fn etag(revision: Revision) -> String {
 fn names(tags: &[u8], tag: &str) -> bool {
     let mut tags = tags.split(|&byte| byte == b',').map(<[u8]>::trim_ascii);
     tags.any(|one| one == b"*" || one.strip_prefix(b"W/").unwrap_or(one) == tag.as_bytes())
-}
-
-pub(in crate::api) async fn body(api: &Api, exchange: &mut Exchange<'_>) -> Result<Vec<u8>, Fault> {
-    Ok(exchange.body(api.options.request_bytes_max).await?)
 }
 
 /// A number without a unit is in seconds.

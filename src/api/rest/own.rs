@@ -21,7 +21,7 @@ use crate::{
         rights::{Caller, Needs},
     },
     auth::Need,
-    http::{Closed, Exchange, Head, decode_path},
+    http::{Closed, Exchange, decode_path},
     member::{WatchId, addresses, changes_after, changes_in},
     services::{Instance, SERVICES, of_key},
     types::{Error, KeyRange, Revision},
@@ -74,14 +74,12 @@ async fn answer(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<
         Some(name) => all["settings"].get(name),
         None => path.split('/').filter(|part| !part.is_empty()).try_fold(&all, |found, part| found.get(part)),
     };
-    let headers = &[("X-Content-Type-Options", "nosniff")];
+
     let (head, text) = match found {
         None => (text_head(status::NOT_FOUND), format!("{board} has no {path}\n")),
         Some(Value::String(text)) => (text_head(status::OK), text.clone()),
         Some(value) if wants_text(exchange) => (text_head(status::OK), lines(value)),
-        Some(value) => {
-            (Head { status: status::OK, content_type: "application/json", headers }, format!("{value}\n"))
-        }
+        Some(value) => (text::json_head(&[text::NO_SNIFF]), format!("{value}\n")),
     };
     Ok(exchange.reply(head, text.as_bytes()).await?)
 }

@@ -13,11 +13,11 @@ use crate::{
     api::{
         Api,
         forms::{Fault, query, status, text, text::text_head},
-        rest::{keys, wrong},
+        rest::wrong,
         rights::{Caller, Needs},
     },
     auth::Need,
-    http::{Closed, Exchange, Head, decode_query},
+    http::{Closed, Exchange, decode_query},
     services::{Denied, SERVICES, Wish, key, plain_name},
     types::{Error, KeyRange},
 };
@@ -68,9 +68,7 @@ async fn list(
     };
     let mut text = text.expect("names and instances");
     text.push(b'\n');
-    let headers = &[("X-Content-Type-Options", "nosniff")];
-    let head = Head { status: status::OK, content_type: "application/json", headers };
-    Ok(exchange.reply(head, &text).await?)
+    Ok(exchange.reply(text::json_head(&[text::NO_SNIFF]), &text).await?)
 }
 
 /// `health`: `pass` or `fail`, where the service says how it is.
@@ -84,7 +82,7 @@ async fn change(
     let name = plain_name(name).map_err(wrong)?;
     let board = api.member.name();
     api.authorize(caller, Needs::of(Need::Write(KeyRange::single(key(&name, &board))))).await?;
-    let body = keys::body(api, exchange).await?;
+    let body = exchange.body(api.options.request_bytes_max).await?;
     let text = String::from_utf8(body).map_err(|_| wrong("the body is no text"))?;
     let query = exchange.query();
     let (wish, done) = match health {
@@ -103,16 +101,12 @@ async fn change(
         }
     };
     let services = api.services.as_ref().ok_or_else(|| wrong("this board serves nothing"))?;
-    match services.ask(&name, wish).await {
-        Ok(()) => {
-            let text = format!("{name} {done}, at {board}\n");
-            Ok(exchange.reply(text_head(status::OK), text.as_bytes()).await?)
-        }
-        Err(Denied::Missing(what)) => {
-            Ok(exchange.reply(text_head(status::NOT_FOUND), format!("{what}\n").as_bytes()).await?)
-        }
-        Err(Denied::Wrong(what)) => Err(wrong(what).into()),
-    }
+    let (status, text) = match services.ask(&name, wish).await {
+        Ok(()) => (status::OK, format!("{name} {done}, at {board}\n")),
+        Err(Denied::Missing(what)) => (status::NOT_FOUND, format!("{what}\n")),
+        Err(Denied::Wrong(what)) => return Err(wrong(what).into()),
+    };
+    Ok(exchange.reply(text_head(status), text.as_bytes()).await?)
 }
 
 /// These may come several times, as `curl -d tags=a -d tags=b` sends them.

@@ -19,7 +19,10 @@ use super::{
 use crate::{
     api::{
         Api,
-        forms::{Code, Refusal, refuse, reply_refusal, text::text_head},
+        forms::{
+            Code, Refusal, refuse, reply_refusal,
+            text::{NO_SNIFF, text_head},
+        },
         routes::Route,
     },
     auth::{Credential, Need, Rights, is_basic},
@@ -374,8 +377,7 @@ pub(in crate::api) async fn unauthorized(
             exchange.reply(text_head(refusal.status()), text).await
         }
         _ => {
-            let headers =
-                &[("WWW-Authenticate", "Basic realm=\"solder\""), ("X-Content-Type-Options", "nosniff")];
+            let headers = &[("WWW-Authenticate", "Basic realm=\"solder\""), NO_SNIFF];
             let head = Head { headers, ..text_head(refusal.status()) };
             reply_refusal(exchange, refusal, head, format!("{}\n", refusal.text()).as_bytes()).await
         }
