@@ -63,7 +63,7 @@ use crate::{
     logging::RateLimit,
     member::{self, Applied, Member},
     rpc, store,
-    types::{Command, Error, Revision, limits},
+    types::{Command, Error, KeyRange, RangeRequest, Revision, limits},
 };
 
 /// The version of etcd whose API this is.
@@ -315,6 +315,17 @@ impl Api {
         };
         let explanation = refusal.explanation.clone().or_else(stuck).or_else(others);
         Refusal { explanation, ..refusal }
+    }
+
+    /// Counts the keys in a range.
+    async fn count(&self, range: KeyRange, serializable: bool) -> Result<u64, Error> {
+        let request = RangeRequest { range, count_only: true, ..RangeRequest::default() };
+        let mut reader = self.member.range(request, serializable).await?;
+        loop {
+            if let Some(done) = reader.next().await?.end {
+                return Ok(done.count);
+            }
+        }
     }
 
     /// Checks a command, and proposes it.

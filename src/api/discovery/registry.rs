@@ -6,11 +6,9 @@ use super::{
     place::{SIZE, is_id},
 };
 use crate::{
+    device::txn::put,
     store::RevRecord,
-    types::{
-        Compare, CompareResult, CompareValue, KeyRange, LeaseId, PutRequest, Revision, TxnOp, TxnRequest,
-        limits,
-    },
+    types::{Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnRequest, limits},
 };
 
 /// The index of the size; those of members follow.
@@ -83,13 +81,8 @@ impl Registry {
             |range, result, revision| Compare { range, result, value: CompareValue::Create(revision) };
         let there = compare(KeyRange::single(token.size()), CompareResult::Greater, Revision(0));
         let none_newer = compare(token.members(), CompareResult::Less, self.revision.next());
-        let put = PutRequest {
-            key: token.member(id),
-            value: value.as_bytes().into(),
-            lease: self.lease,
-            ..PutRequest::default()
-        };
-        TxnRequest { compare: vec![there, none_newer], success: vec![TxnOp::Put(put)], failure: Vec::new() }
+        let put = put(token.member(id), value, self.lease);
+        TxnRequest { compare: vec![there, none_newer], success: vec![put], failure: Vec::new() }
     }
 }
 

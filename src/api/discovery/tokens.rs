@@ -8,12 +8,13 @@ use crate::{
         Api,
         forms::{Fault, Refusal, query, reply_refusal, status, text, text::text_head},
     },
+    device::txn::put,
     http::{Closed, Exchange},
     input::Url,
     member,
     types::{
-        Command, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Outcome, PutRequest,
-        RangeRequest, Revision, TxnOp, TxnRequest, limits,
+        Command, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Outcome, Revision,
+        TxnRequest, limits,
     },
 };
 
@@ -50,7 +51,7 @@ async fn make(api: &Api, exchange: &mut Exchange<'_>) -> Result<String, Fault> {
     }
     let size = size(exchange).await?;
     let _place = api.makers.place().ok_or(Refusal::TOKENS_AT_ONCE)?;
-    if count(api).await? >= options.tokens_max {
+    if api.count(Token::all(), false).await? >= options.tokens_max {
         return Err(Refusal::too_many_tokens(options.tokens_max).into());
     }
     if !exchange.is_from_here() {
@@ -88,20 +89,7 @@ fn size_of(text: &str) -> Option<u8> {
     (1..=limits::DISCOVERY_SIZE_MAX).contains(&size).then_some(size)
 }
 
-async fn count(api: &Api) -> Result<u64, Error> {
-    let request = RangeRequest { range: Token::all(), count_only: true, ..RangeRequest::default() };
-    let mut reader = api.member.range(request, false).await?;
-    loop {
-        if let Some(end) = reader.next().await?.end {
-            return Ok(end.count);
-        }
-    }
-}
-
 async fn keep(api: &Api, token: &Token, size: u8, lease: LeaseId) -> Result<(), Refusal> {
-    let put = |key, value: String| {
-        TxnOp::Put(PutRequest { key, value: value.into_bytes().into(), lease, ..PutRequest::default() })
-    };
     let is_new = Compare {
         range: KeyRange::single(token.size()),
         result: CompareResult::Equal,
@@ -109,7 +97,7 @@ async fn keep(api: &Api, token: &Token, size: u8, lease: LeaseId) -> Result<(), 
     };
     let txn = TxnRequest {
         compare: vec![is_new],
-        success: vec![put(token.size(), size.to_string()), put(token.mark(), String::new())],
+        success: vec![put(token.size(), &*size.to_string(), lease), put(token.mark(), "", lease)],
         failure: Vec::new(),
     };
     match api.propose(Command::Txn(txn)).await?.outcome {

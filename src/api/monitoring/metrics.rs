@@ -17,7 +17,7 @@ use crate::{
     device::{Level, Report, UNKNOWN},
     http::{Closed, Exchange, Head, Traffic},
     member::{Figures, PeerFigures, Status},
-    types::{Error, Histogram, KeyRange, NodeId, RangeRequest},
+    types::{Histogram, KeyRange, NodeId},
 };
 
 /// Like etcd's label, without the last part of the version.
@@ -38,7 +38,8 @@ pub(in crate::api) async fn handle(
     if let Ok(status) = api.member.status().await {
         page.store(&status);
     }
-    if let Ok(keys) = keys(api).await {
+    // The first time, the store counts slice by slice. Afterwards it knows most of the count.
+    if let Ok(keys) = api.count(KeyRange::all(), true).await {
         page.gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.", keys);
     }
     page.calls(&api.counters);
@@ -65,17 +66,6 @@ pub(in crate::api) async fn handle(
     page.build();
     let content_type = "text/plain; version=0.0.4; charset=utf-8";
     exchange.reply(Head { status: status::OK, content_type, headers: &[] }, page.0.as_bytes()).await
-}
-
-/// The number of current keys. The first time they are counted slice by slice; afterwards the store knows most of the count.
-async fn keys(api: &Api) -> Result<u64, Error> {
-    let request = RangeRequest { range: KeyRange::all(), count_only: true, ..RangeRequest::default() };
-    let mut reader = api.member.range(request, true).await?;
-    loop {
-        if let Some(done) = reader.next().await?.end {
-            return Ok(done.count);
-        }
-    }
 }
 
 struct Page(String);

@@ -11,11 +11,10 @@ use crate::{
         rights::Needs,
     },
     auth::Need,
-    member::RangeReader,
+    device::txn,
     store::{Record, RevRecord},
     types::{
-        Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
-        Outcome, PutRequest, RangeRequest, Revision, TxnOp, TxnRequest, hex,
+        Bytes, Command, Error, KeyRange, LeaseId, Outcome, PutRequest, RangeRequest, Revision, TxnOp, hex,
     },
 };
 
@@ -25,9 +24,12 @@ pub(super) const TEXT_BYTES_MAX: usize = 64 << 10;
 /// Versions in one answer: each is a read of its own.
 const VERSIONS_MAX: usize = 10;
 
+fn request(key: &Bytes, revision: Revision) -> RangeRequest {
+    RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() }
+}
+
 async fn at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<RevRecord>, Error> {
-    let request = RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() };
-    let mut reader: RangeReader = api.member.range(request, true).await?;
+    let mut reader = api.member.range(request(key, revision), true).await?;
     let slice = reader.next().await?;
     Ok(slice.rows.iter().next().map(RevRecord::from))
 }
@@ -49,10 +51,7 @@ pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>)
     let query = query::strict(exchange.query(), &["key"])?;
     let key = key_in(&query, "key")?;
     api.authorize(caller, Needs::of(Need::Read(KeyRange::single(key.clone())))).await?;
-    crate::store::check_range(&RangeRequest {
-        range: KeyRange::single(key.clone()),
-        ..RangeRequest::default()
-    })?;
+    crate::store::check_range(&request(&key, Revision(0)))?;
     let Some(row) = at(api, &key, Revision(0)).await? else {
         return send_json(exchange, json!({ "key": hex(&key), "text": text(&key), "isGone": true })).await;
     };
@@ -138,8 +137,7 @@ pub(super) async fn delete(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     let (key, shown) = shown(&body(exchange).await?)?;
     let range = KeyRange::single(key.clone());
     api.authorize(caller, Needs::of(Need::Delete(range.clone()))).await?;
-    only_if_shown(api, key, shown, TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false }), exchange)
-        .await
+    only_if_shown(api, key, shown, txn::delete(range), exchange).await
 }
 
 async fn only_if_shown(
@@ -149,13 +147,7 @@ async fn only_if_shown(
     op: TxnOp,
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Fault> {
-    let is_shown = Compare {
-        range: KeyRange::single(key),
-        result: CompareResult::Equal,
-        value: CompareValue::Mod(shown),
-    };
-    let txn = TxnRequest { compare: vec![is_shown], success: vec![op], failure: Vec::new() };
-    match api.propose(Command::Txn(txn)).await?.outcome {
+    match api.propose(Command::Txn(txn::if_unchanged(key, shown, vec![op]))).await?.outcome {
         Outcome::Txn(txn) if txn.succeeded => {
             send_json(exchange, json!({ "revision": txn.revision.0 })).await
         }

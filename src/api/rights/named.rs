@@ -3,7 +3,7 @@
 use super::Caller;
 use crate::{
     api::Api,
-    device::{DeviceName, Part},
+    device::{DeviceName, Part, txn},
     types::{PutRequest, TxnOp},
 };
 
@@ -23,7 +23,5 @@ pub(in crate::api) fn named_client(api: &Api, caller: &Caller, put: &PutRequest)
         return None;
     }
     let (device, part) = DeviceName::of_key(&put.key)?;
-    let (key, value) = (device.key(&Part::Asked), client_name(api, caller, "").into_bytes().into());
-    (part == Part::Set)
-        .then(|| TxnOp::Put(PutRequest { key, value, lease: put.lease, ..PutRequest::default() }))
+    (part == Part::Set).then(|| txn::put(device.key(&Part::Asked), &*client_name(api, caller, ""), put.lease))
 }
