@@ -18,7 +18,7 @@ use crate::{
         conditions::{ALARM_CORRUPT, ALARM_NOSPACE},
     },
     store::HashAt,
-    types::{AlarmAction, AlarmKind, AlarmRequest, Error, KeyRange, NodeId, Revision},
+    types::{AlarmAction, AlarmRequest, Error, KeyRange, NodeId, Revision},
 };
 
 impl Serve for rpc::StatusRequest {
@@ -75,17 +75,20 @@ impl Serve for rpc::AlarmRequest {
 
     async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AlarmResponse, Fault> {
         let (member, kind) = (NodeId(self.member_id), convert::alarm_kind(self.alarm));
+        // Returns the alarm if the request changed it.
+        let change = async |action, kind| {
+            let touched = api.member.change_alarm(AlarmRequest { action, member, kind }).await;
+            touched
+                .map(|alarm| Vec::from_iter(alarm.map(|alarm| (alarm.member, alarm.kind))))
+                .map_err(Refusal::of_write)
+        };
         let alarms = match (self.action, kind) {
             (rpc::AlarmAction::Get, kind) => {
                 let alarms = api.member.alarms().await.map_err(Refusal::of_write)?;
                 alarms.into_iter().filter(|&(_, raised)| kind.is_none_or(|kind| kind == raised)).collect()
             }
-            (rpc::AlarmAction::Activate, Some(kind)) => {
-                change(api, AlarmAction::Activate, member, kind).await?
-            }
-            (rpc::AlarmAction::Deactivate, Some(kind)) => {
-                change(api, AlarmAction::Deactivate, member, kind).await?
-            }
+            (rpc::AlarmAction::Activate, Some(kind)) => change(AlarmAction::Activate, kind).await?,
+            (rpc::AlarmAction::Deactivate, Some(kind)) => change(AlarmAction::Deactivate, kind).await?,
             _ => Vec::new(),
         };
         let alarms = alarms
@@ -93,17 +96,6 @@ impl Serve for rpc::AlarmRequest {
             .map(|(member, kind)| rpc::AlarmMember { member_id: member.0, alarm: convert::alarm_type(kind) });
         Ok(rpc::AlarmResponse { header: Some(api.header()), alarms: alarms.collect() })
     }
-}
-
-async fn change(
-    api: &Api,
-    action: AlarmAction,
-    member: NodeId,
-    kind: AlarmKind,
-) -> Result<Vec<(NodeId, AlarmKind)>, Fault> {
-    let touched = api.member.change_alarm(AlarmRequest { action, member, kind }).await;
-    let touched = touched.map_err(Refusal::of_write)?;
-    Ok(touched.into_iter().map(|alarm| (alarm.member, alarm.kind)).collect())
 }
 
 impl Serve for rpc::DefragmentRequest {

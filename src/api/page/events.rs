@@ -340,13 +340,8 @@ impl Live<'_, '_> {
             return Ok(());
         }
         if let Some(prefix) = self.services.as_ref().filter(|_| known.offline != seen.offline) {
-            let offline = self
-                .api
-                .catalogue
-                .registered(prefix)
-                .await?
-                .into_iter()
-                .filter(|(_, board, _)| seen.offline.contains(board));
+            let registered = self.api.catalogue.registered(prefix).await?;
+            let offline = registered.into_iter().filter(|(_, board, _)| seen.offline.contains(board));
             let items =
                 offline.map(|(service, board, instance)| live::instance(&service, &board, Some(instance)));
             self.send("offline", &items.collect()).await?;

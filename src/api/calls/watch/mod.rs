@@ -205,12 +205,8 @@ impl Session {
 
     fn pick_id(&mut self, wanted: i64) -> Result<i64, String> {
         if wanted != 0 {
-            let taken = self.watches.contains_key(&wanted);
-            return if taken {
-                Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned())
-            } else {
-                Ok(wanted)
-            };
+            let duplicate = || "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
+            return if self.watches.contains_key(&wanted) { Err(duplicate()) } else { Ok(wanted) };
         }
         while self.watches.contains_key(&self.next_id) {
             self.next_id += 1;
