@@ -28,7 +28,7 @@ impl ServeInto for rpc::RangeRequest {
         }
         let request = convert::range(self);
         store::check_range(&request)?;
-        let reader = api.member.range(request, serializable).await?;
+        let reader = Box::new(api.member.range(request, serializable).await?);
         let header = api.header_at(reader.revision());
         respond(api, header, Body::Range(reader), answer).await
     }
@@ -125,7 +125,7 @@ impl Serve for rpc::CompactionRequest {
 
 /// The fields after the header of a response that can contain rows. It is written as JSON here, and as protobuf in `rows`.
 pub(super) enum Body<'a> {
-    Range(RangeReader),
+    Range(Box<RangeReader>),
     /// Where to read the previous value, if the client asked for it.
     Put(Option<KeyRev>),
     Delete(&'a DeleteOutcome),
@@ -140,7 +140,7 @@ impl<'a> Body<'a> {
     pub(super) async fn of_part(api: &Api, part: &'a TxnPart) -> Result<(ResponseHeader, Body<'a>), Error> {
         let (revision, body) = match part {
             TxnPart::Range { revision, range } => {
-                (*revision, Body::Range(api.member.range_at(range.clone()).await?))
+                (*revision, Body::Range(api.member.range_at(range.clone()).await?.into()))
             }
             TxnPart::Put(put) => (put.revision, Body::Put(put.prev)),
             TxnPart::Delete(delete) => (delete.revision, Body::Delete(delete)),

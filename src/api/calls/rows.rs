@@ -108,7 +108,7 @@ impl Plan {
                 self.write(|out| out.given(2, delete.deleted));
                 if let Some(prev) = &delete.prev {
                     self.whole_bytes = self.whole_bytes.min(WHOLE_BYTES);
-                    self.rows(3, api.member.range_at(prev.clone()).await?).await?;
+                    self.rows(3, api.member.range_at(prev.clone()).await?.into()).await?;
                 }
             }
             Body::Txn { succeeded, parts } => {
@@ -123,7 +123,7 @@ impl Plan {
     async fn rows(
         &mut self,
         field: u32,
-        mut reader: RangeReader,
+        mut reader: Box<RangeReader>,
     ) -> Result<(RangeDone, Option<Share>), Fault> {
         let (mut bytes, mut is_first) = (0, true);
         loop {
@@ -137,7 +137,7 @@ impl Plan {
                 }
                 Some(done) => {
                     drop(reader.take_share());
-                    self.pieces.push(Piece::Rows(field, Box::new(reader)));
+                    self.pieces.push(Piece::Rows(field, reader));
                     self.bytes += bytes;
                     return Ok((done, None));
                 }
