@@ -12,6 +12,8 @@ use crate::types::{from_hex, hex};
 pub const SECRET_BYTES: usize = 16;
 
 /// Chance makes it, so its hash reveals nothing about it, and need not be slow to compute.
+///
+/// It displays as 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
 #[display("{}", hex(_0))]
 #[debug("Secret")]

@@ -26,7 +26,7 @@ pub(in crate::api) mod status {
     pub(in crate::api) const UNAVAILABLE: u16 = 503;
 }
 
-/// gRPC's codes. They display as gRPC's names.
+/// gRPC's codes. They display as in the label `grpc_code` of etcd's metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub(in crate::api) enum Code {
     #[display("OK")]
