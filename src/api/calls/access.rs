@@ -7,13 +7,8 @@ use std::{
 
 use async_io::Timer;
 
-use super::Serve;
+use super::{Api, Caller, Code, Fault, Refusal, Serve};
 use crate::{
-    api::{
-        Api,
-        forms::{Code, Fault, Refusal},
-        rights::Caller,
-    },
     auth::Rights,
     device::{DEVICES, DeviceName, Part},
     member::AccessInfo,

@@ -1,13 +1,7 @@
 //! Calls about members and the cluster's settings.
 
-use super::{Serve, invite};
+use super::{Api, Caller, Code, Fault, Need, Needs, Refusal, Serve, invite};
 use crate::{
-    api::{
-        Api,
-        forms::{Code, Fault, Refusal},
-        rights::{Caller, Needs},
-    },
-    auth::Need,
     member::{self, ClusterSettings, ClusterSettingsChange, MemberInfo, RenewalError},
     rpc,
     types::{Bytes, Error, NodeId, Revision, hex},

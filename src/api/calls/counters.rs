@@ -5,8 +5,8 @@ use std::{
     collections::BTreeMap,
 };
 
+use super::Code;
 use crate::{
-    api::forms::Code,
     rpc::{Kind, Target},
     types::Error,
 };

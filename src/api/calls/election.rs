@@ -4,14 +4,12 @@ use std::collections::VecDeque;
 
 use futures_lite::future;
 
-use super::{Serve, ServeInto, ServeStream, convert, size, turn, turn::Turn, watch};
+use super::{
+    Answer, Api, Caller, Fault, Lines, Need, Needs, Refusal, Serve, ServeInto, ServeStream, convert, size,
+    turn::{self, Turn},
+    watch,
+};
 use crate::{
-    api::{
-        Api,
-        forms::{Answer, Fault, Lines, Refusal},
-        rights::{Caller, Needs},
-    },
-    auth::Need,
     http::Room,
     member::{WatchId, WatchMessage, WatchNews, WatchRequest, WatchStream},
     recipes,

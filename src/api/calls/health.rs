@@ -1,15 +1,7 @@
 //! gRPC's own service for load balancers and probes. As in etcd, a server that answers is healthy; `/readyz` says more.
 
-use super::{Serve, ServeStream};
-use crate::{
-    api::{
-        Api,
-        forms::{Code, Fault, Lines, Refusal},
-        rights::{Caller, Needs, OfUsers},
-    },
-    auth::Need,
-    rpc::{HealthCheckRequest, HealthCheckResponse, ServingStatus},
-};
+use super::{Api, Caller, Code, Fault, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream};
+use crate::rpc::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 
 fn needs() -> Needs {
     Needs::of(Need::Known).for_users(OfUsers::Nothing)

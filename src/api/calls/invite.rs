@@ -1,12 +1,7 @@
 //! Invitations to join the cluster.
 
-use super::Serve;
+use super::{Api, Caller, Code, Fault, Refusal, Serve};
 use crate::{
-    api::{
-        Api,
-        forms::{Code, Fault, Refusal},
-        rights::Caller,
-    },
     member::{Invitation, Invitee, Role},
     rpc,
     types::limits,

@@ -2,14 +2,9 @@
 //!
 //! Nothing that can be as large as the store is held in memory: rows are read in slices and written as they arrive.
 
-use super::{Serve, ServeInto, convert};
+use super::{Answer, Api, Caller, Fault, Need, Needs, OfUsers, Refusal, Serve, ServeInto, convert};
 use crate::{
-    api::{
-        Api,
-        forms::{Answer, Fault, Refusal},
-        rights::{Caller, Needs, OfUsers, named_client},
-    },
-    auth::Need,
+    api::rights::named_client,
     member::RangeReader,
     rpc::{self, RequestOp, ResponseHeader, member},
     store::{self, RangeDone},

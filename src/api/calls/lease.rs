@@ -1,18 +1,12 @@
 //! Leases.
 
-use super::{Serve, ServeStream};
+use futures_lite::future;
+
+use super::{Api, Caller, Closed, Fault, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream};
 use crate::{
-    api::{
-        Api,
-        forms::{Fault, Lines, Refusal},
-        rights::{Caller, Needs, OfUsers},
-    },
-    auth::Need,
-    http::Closed,
     rpc,
     types::{Error, KeyRange, LeaseId, limits},
 };
-use futures_lite::future;
 
 impl Serve for rpc::LeaseGrantRequest {
     fn needs(&self) -> Needs {

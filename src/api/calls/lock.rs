@@ -1,13 +1,7 @@
 //! Locks.
 
-use super::{Serve, ServeInto, turn};
+use super::{Answer, Api, Caller, Fault, Need, Needs, Refusal, Serve, ServeInto, turn};
 use crate::{
-    api::{
-        Api,
-        forms::{Answer, Fault, Refusal},
-        rights::{Caller, Needs},
-    },
-    auth::Need,
     rpc,
     types::{Bytes, Command, DeleteRangeRequest, KeyRange, Outcome},
 };

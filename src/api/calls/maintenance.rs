@@ -4,14 +4,9 @@ use std::{cell::RefCell, collections::VecDeque};
 
 use ring::digest::{Context, SHA256};
 
-use super::{Serve, ServeStream, convert};
+use super::{Api, Caller, Fault, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream, convert};
 use crate::{
-    api::{
-        Api, CLUSTER_VERSION, SERVER_VERSION,
-        forms::{Fault, Lines, Refusal},
-        rights::{Caller, Needs, OfUsers},
-    },
-    auth::Need,
+    api::{CLUSTER_VERSION, SERVER_VERSION},
     member::{Content, Status},
     rpc::{
         self, DowngradeAction,

@@ -40,9 +40,11 @@ pub(in crate::api) use self::{
 use crate::{
     api::{
         Api,
-        forms::{Answer, Fault, Lines},
-        rights::{Caller, Needs},
+        forms::{Answer, Code, Fault, Lines, Refusal},
+        rights::{Caller, Needs, OfUsers},
     },
+    auth::Need,
+    http::Closed,
     rpc::{self, Call, StreamCall, Target},
 };
 

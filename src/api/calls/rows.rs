@@ -2,12 +2,9 @@
 //! response is planned first. Small ones are made whole by it. The rows of large ones are only measured, and read again when it is their
 //! turn to be sent: no response that can be as large as the store is in memory.
 
-use super::{convert, kv::Body};
+use super::{Api, Fault, convert, kv::Body};
 use crate::{
-    api::{
-        Api,
-        forms::{Fault, Grpc},
-    },
+    api::forms::Grpc,
     budget::Share,
     member::RangeReader,
     rpc::{self, Message, proto::Writer},

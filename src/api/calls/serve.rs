@@ -2,16 +2,15 @@
 
 use futures_lite::future;
 
-use super::{Row, Serve, ServeInto, Server, Serving, Stream, Unary, counters::Running};
+use super::{
+    Answer, Api, Caller, Closed, Code, Fault, Lines, Refusal, Row, Serve, ServeInto, Server, Serving, Stream,
+    Unary, counters::Running,
+};
 #[cfg(feature = "grpc")]
 use crate::api::forms::Grpc;
 use crate::{
-    api::{
-        Api,
-        forms::{Answer, Code, Ending, Fault, Lines, Refusal, refuse},
-        rights::Caller,
-    },
-    http::{BodyError, Closed, Exchange},
+    api::forms::{Ending, refuse},
+    http::{BodyError, Exchange},
     rpc::{Call, service},
     types::Error,
 };

@@ -4,13 +4,9 @@ use std::cell::Cell;
 
 use futures_lite::future::or;
 
+use super::{Answer, Api, Fault, Need, Needs, Refusal};
 use crate::{
-    api::{
-        Api,
-        forms::{Answer, End, Fault, Refusal},
-        rights::Needs,
-    },
-    auth::Need,
+    api::forms::End,
     recipes::{self, Gone, Place},
     signal::finished,
     types::{Bytes, LeaseId, Revision},

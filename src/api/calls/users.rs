@@ -2,14 +2,9 @@
 //!
 //! Enabling authentication ends the invitations made before: their URLs would admit boards, which hold all data.
 
-use super::{Serve, invite};
+use super::{Api, Caller, Fault, Need, Needs, OfUsers, Refusal, Serve, invite};
 use crate::{
-    api::{
-        Api,
-        forms::{Fault, Refusal},
-        rights::{Caller, Needs, OfUsers},
-    },
-    auth::{Credential, Need},
+    auth::Credential,
     member::Login,
     rpc::{self, AuthChangeResponse, Call, PermissionType},
     types::{AuthChange, AuthError, AuthState, KeyRange, Permission},

@@ -3,13 +3,9 @@
 
 use futures_lite::future;
 
-use super::{Api, Fault, Node, Registry, Token, document, reply};
+use super::{Api, Exchange, Fault, Node, Refusal, Registry, Token, document, reply, status};
 use crate::{
-    api::{
-        calls::next_change,
-        forms::{Refusal, status},
-    },
-    http::Exchange,
+    api::calls::next_change,
     member::{WatchId, WatchNews, WatchRequest},
 };
 

@@ -2,14 +2,13 @@
 
 use std::time::Instant;
 
-use super::{FORM_BYTES_MAX, Token};
+use super::{Api, Closed, Exchange, FORM_BYTES_MAX, Refusal, Token, query, status};
 use crate::{
-    api::{
-        Api,
-        forms::{Fault, Refusal, query, reply_refusal, status, text, text::text_head},
+    api::forms::{
+        Fault, reply_refusal,
+        text::{self, text_head},
     },
     device::txn::put,
-    http::{Closed, Exchange},
     input::Url,
     member,
     types::{

@@ -2,12 +2,8 @@
 
 use std::borrow::Cow;
 
-use super::{Token, document};
-use crate::{
-    api::forms::{Refusal, status},
-    http::{Closed, Exchange, Head},
-    types::Error,
-};
+use super::{Closed, Exchange, Head, Refusal, Token, document, status};
+use crate::types::Error;
 
 /// The errors of etcd's v2 API that can occur here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

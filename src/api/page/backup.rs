@@ -2,14 +2,8 @@
 
 use ring::digest::{Context, SHA256};
 
-use super::{Api, Caller, Exchange, Fault, Head, NO_SNIFF, NO_STORE, status};
-use crate::{
-    api::rights::{Needs, OfUsers},
-    auth::Need,
-    http::Closed,
-    logging,
-    member::Content,
-};
+use super::{Api, Caller, Closed, Exchange, Fault, Head, NO_SNIFF, NO_STORE, Need, Needs, status};
+use crate::{api::rights::OfUsers, logging, member::Content};
 
 pub(super) async fn download(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
     api.authorize(caller, Needs::of(Need::Everything).for_users(OfUsers::RoleRoot)).await?;

@@ -28,21 +28,16 @@ use serde_json::{Value, json};
 use crate::{api::rest::devices::Readable, device::Changed, devices::Follower};
 
 use super::{
-    Api, Caller, Exchange, Fault, Head, NO_SNIFF, NO_STORE, Refusal, bytes_of,
+    Api, Caller, Exchange, Fault, Head, NO_SNIFF, NO_STORE, Need, Needs, Refusal, bytes_of,
     overview::{
         self,
         boards::{self, Seen},
         live,
     },
-    readable, wrong,
+    query, readable, status, wrong,
 };
 use crate::{
-    api::{
-        calls::next_change,
-        forms::{UNBUFFERED, query, status},
-        rights::Needs,
-    },
-    auth::Need,
+    api::{calls::next_change, forms::UNBUFFERED},
     http::Room,
     member::{WatchId, WatchMessage, WatchStream, changes_after, changes_in},
     services::SERVICES,

@@ -2,11 +2,8 @@
 
 use ring::digest::{SHA256, digest};
 
-use crate::{
-    api::forms::{status, text},
-    http::{Closed, Exchange, Head},
-    types::hex,
-};
+use super::{Closed, Exchange, Head, status, text};
+use crate::types::hex;
 
 pub(super) struct File {
     path: &'static str,

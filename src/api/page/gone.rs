@@ -7,13 +7,10 @@ use std::{
 
 use serde_json::json;
 
-use super::{Api, Caller, Exchange, Fault, Refusal, key_in, readable, send_json, tree::text};
+use super::{
+    Api, Caller, Code, Exchange, Fault, Need, Needs, Refusal, key_in, query, readable, send_json, tree::text,
+};
 use crate::{
-    api::{
-        forms::{Code, query},
-        rights::Needs,
-    },
-    auth::Need,
     member::{WatchId, WatchNews, changes_after, changes_in},
     types::{Bytes, KeyRange, Revision, hex},
 };

@@ -3,14 +3,10 @@
 use serde_json::{Value, json};
 
 use super::{
-    Api, Caller, Exchange, Fault, Refusal, body, bytes_of, key_in, send_json, tree::text, words, wrong,
+    Api, Caller, Code, Exchange, Fault, Need, Needs, Refusal, body, bytes_of, key_in, query, send_json,
+    tree::text, words, wrong,
 };
 use crate::{
-    api::{
-        forms::{Code, query},
-        rights::Needs,
-    },
-    auth::Need,
     device::txn,
     store::{Record, RevRecord},
     types::{

@@ -4,12 +4,9 @@
 
 use serde_json::{Value, json};
 
-use super::{Api, Exchange, Fault, NO_SNIFF, NO_STORE, Refusal, body, files, text, wrong};
+use super::{Api, Code, Exchange, Fault, NO_SNIFF, NO_STORE, Refusal, body, files, text, wrong};
 use crate::{
-    api::{
-        forms::Code,
-        rights::{COOKIE, USER_COOKIE},
-    },
+    api::rights::{COOKIE, USER_COOKIE},
     auth::Credential,
     member::{InviteError, Login},
 };

@@ -5,10 +5,8 @@
 use memchr::memmem;
 use serde_json::{Value, json};
 
-use super::{Api, Caller, Exchange, Fault, key_in, readable, send_json, wrong};
+use super::{Api, Caller, Exchange, Fault, Need, Needs, key_in, query, readable, send_json, wrong};
 use crate::{
-    api::{forms::query, rights::Needs},
-    auth::Need,
     store::Record,
     types::{Bytes, Error, KeyRange, RangeRequest, hex},
 };

@@ -13,15 +13,9 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_lite::future;
 
 use self::telling::{Flags, Frame, Telling};
-use super::ServeStream;
+use super::{Api, Caller, Closed, Fault, Lines, Need, Needs, Refusal, ServeStream};
 use crate::{
-    api::{
-        Api,
-        forms::{Fault, Lines, Refusal},
-        rights::{Caller, Needs},
-    },
-    auth::Need,
-    http::{Closed, Room},
+    http::Room,
     member::{self, WatchId, WatchMessage, WatchNews, WatchStream},
     rpc::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse},
     signal::finished,
