@@ -75,7 +75,7 @@ mod tests {
     #[cfg(all(feature = "gpio", feature = "page"))]
     #[test]
     fn simulated_lines() {
-        use {BoardList, House, ListedLine};
+        use crate::device::{BoardList, House, ListedLine};
         let line = |name: &str, place: &str, user: &str| ListedLine {
             name: name.into(),
             place: place.into(),
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[cfg(all(feature = "gpio", feature = "page"))]
-    fn lines_text(board: &str, house: &House) -> String {
+    fn lines_text(board: &str, house: &crate::device::House) -> String {
         super::lines(board, house).to_string()
     }
 }
