@@ -73,9 +73,8 @@ impl Serve for rpc::AlarmRequest {
         // Returns the alarm if the request changed it.
         let change = async |action, kind| {
             let touched = api.member.change_alarm(AlarmRequest { action, member, kind }).await;
-            touched
-                .map(|alarm| Vec::from_iter(alarm.map(|alarm| (alarm.member, alarm.kind))))
-                .map_err(Refusal::of_write)
+            let touched = touched.map_err(Refusal::of_write)?;
+            Ok::<_, Refusal>(touched.into_iter().map(|alarm| (alarm.member, alarm.kind)).collect())
         };
         let alarms = match (self.action, kind) {
             (rpc::AlarmAction::Get, kind) => {
