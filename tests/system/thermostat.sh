@@ -61,7 +61,7 @@ configure() { on "$1" sh -c "printf '%s\n' '$2' >/var/lib/solder.toml; sync"; }
 
 "$vm" rm "${boards[@]}" >/dev/null 2>&1 || true
 for board in "${boards[@]}"; do
-    "$vm" up "$board" --write-log --clock now --bin "$binary" >/dev/null
+    "$vm" up "$board" --write-log --clock now --bin "$binary:solder" >/dev/null
 done
 configure hall '[devices.temp]
 sensor = "lm75/temperature"

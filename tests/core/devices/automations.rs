@@ -6,7 +6,7 @@ use solder::device::{
 };
 
 use super::{
-    pair::{HALL, Pair, SHED, calendar, sensor, unix_s},
+    pair::{HALL, LEASE_TTL, Pair, SHED, calendar, sensor, unix_s},
     world::{ms, s},
 };
 
@@ -133,6 +133,29 @@ fn a_timed_command_outlasts_the_hour_and_then_hands_back() {
     pair.wait(s(120));
     assert!(pair.is_on("heater") && pair.starts["heater"] == starts, "it stays on without a gap");
     assert!(!pair.heats_at(21.0));
+}
+
+#[test]
+fn a_hold_wire_hands_back_to_the_schedule() {
+    let mut pair = pair(Rules::default());
+    pair.put("shed/heater/schedule", "11:00 to 13:00");
+    pair.put("shed/heater/wire/hall/button", "hold 30s");
+    pair.hold_button(100, 60_000);
+    assert!(pair.is_on("heater") && pair.starts["heater"] == 1);
+    pair.wait(HOUR);
+    pair.hold_button(100, 60_000);
+    assert!(!pair.is_on("heater") && pair.starts["heater"] == 2);
+}
+
+#[test]
+fn a_sensor_is_unknown_while_the_keys_cannot_be_read() {
+    let mut pair = pair(Rules::default());
+    pair.put(THERMOSTAT, "below 20 until 21");
+    assert!(pair.heats_at(19.0));
+    pair.cut_power(HALL);
+    pair.lose_keys(SHED);
+    pair.wait(LEASE_TTL);
+    assert!(!pair.is_on("heater"));
 }
 
 #[test]

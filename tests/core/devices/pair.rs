@@ -18,7 +18,7 @@ pub(super) const HALL: usize = 0;
 pub(super) const SHED: usize = 1;
 
 /// Renewals would dominate a year, so tests end a lease with [`Pair::expire`].
-const LEASE_TTL: Duration = s(400 * 86_400);
+pub(super) const LEASE_TTL: Duration = s(400 * 86_400);
 
 #[derive(Default)]
 pub(super) struct Board {
@@ -28,6 +28,7 @@ pub(super) struct Board {
     started: Duration,
     starts: u64,
     is_connected: bool,
+    has_lost_keys: bool,
     watched: usize,
     lease: LeaseId,
     live_file: SavedOutputs,
@@ -99,6 +100,12 @@ impl Pair {
     pub(super) fn connect(&mut self, at: usize, is_connected: bool) {
         self.boards[at].is_connected = is_connected;
         self.with(at, |controller, now| controller.set_quorum(now, is_connected));
+    }
+
+    /// The board's watch ends, and it can never read the keys again.
+    pub(super) fn lose_keys(&mut self, at: usize) {
+        self.boards[at].has_lost_keys = true;
+        self.with(at, |controller, _| controller.watch_lost());
     }
 
     pub(super) fn stop(&mut self, at: usize) {
@@ -219,6 +226,7 @@ impl Pair {
                         self.values.get(&name).copied().ok_or("it is broken".into()),
                     );
                 }
+                Effect::Sync if board.has_lost_keys => {}
                 Effect::Sync => {
                     board.watched = store.history.len();
                     controller.synced(now, &Vec::from_iter(store.rows.values().cloned()));

@@ -274,7 +274,7 @@ impl Output {
     /// Lets automations act again when a timer ends, and thresholds also after [`OVERRIDE_MAX`].
     fn end_override(&mut self, timer: &mut Timer) {
         let is_new = std::mem::replace(&mut self.decisions_seen, self.decisions) != self.decisions;
-        let has_ended = is_new && matches!(self.intent.cause, Cause::Deadline | Cause::AutomationEnded);
+        let has_ended = is_new && self.has_timer_ended();
         if is_new {
             let is_override = matches!(
                 self.intent.cause,

@@ -139,6 +139,8 @@ struct Link {
     /// The next snapshot may contain changes that are older than [`LATE`].
     is_late: bool,
     has_synced: bool,
+    /// Since when the keys have been out of date.
+    unsynced_since: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,7 +157,14 @@ impl Controller {
         let mut controller = Controller {
             devices: BTreeMap::new(),
             keys: Keys::default(),
-            link: Link { has_quorum: false, since, sync, is_late: true, has_synced: false },
+            link: Link {
+                has_quorum: false,
+                since,
+                sync,
+                is_late: true,
+                has_synced: false,
+                unsynced_since: None,
+            },
             inputs: Inputs::default(),
             publisher: Publisher::new(config.report_bytes_per_day),
             persistence: Persistence::new(config.start_number, durable),
@@ -223,8 +232,16 @@ impl Controller {
     }
 
     fn poll_link(&mut self, timer: &mut Timer) {
-        if !self.link.has_quorum && timer.is_due(self.link.since + LATE) {
+        let link = &mut self.link;
+        link.unsynced_since =
+            (link.sync != SyncState::Done).then(|| link.unsynced_since.unwrap_or(timer.now));
+        // A board that cannot read the keys does not see other boards fail either.
+        let is_blind = link.unsynced_since.is_some_and(|since| timer.is_due(since + self.config.lease_ttl));
+        let is_cut_off = !link.has_quorum && timer.is_due(link.since + LATE);
+        if is_cut_off {
             self.watch_lost();
+        }
+        if is_cut_off || is_blind {
             self.remote_inputs().iter().for_each(|input| self.observe_remote(timer.now, input, None, false));
         }
         if self.link.has_quorum && self.link.sync == SyncState::Needed {

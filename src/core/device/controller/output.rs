@@ -228,6 +228,16 @@ impl Output {
             || self.attempt.as_ref().is_some_and(|attempt| is_timed(attempt.action))
     }
 
+    /// Tells whether the intent is only the "off" at the end of a timer, a hold time or an automation.
+    pub(super) fn has_timer_ended(&self) -> bool {
+        let is_hold =
+            |input| self.sources.get(input).is_some_and(|one| matches!(one.wire.trigger, Trigger::Hold(_)));
+        match &self.intent.cause {
+            Cause::Wire(input) => is_hold(input) && !self.intent.action.level().is_on(),
+            cause => matches!(cause, Cause::Deadline | Cause::AutomationEnded),
+        }
+    }
+
     pub(super) fn has_attempt(&self) -> bool {
         self.attempt.is_some()
     }
