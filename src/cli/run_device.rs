@@ -80,7 +80,7 @@ fn answer(settings: &Settings, name: &str, given: Option<&str>) -> Result<String
     if name == alert::NAME {
         let program = settings.on_alert.as_ref().ok_or("the config of this board has no `on-alert`")?;
         let test = serde_json::json!({
-            "code": "test", "severity": "info", "subject": settings.name, "board": settings.name, "details": "this is a test alert",
+            "code": "test", "severity": "warning", "subject": settings.name, "board": settings.name, "details": "this is a test alert",
         });
         return smol::block_on(alert::run(program, given.unwrap_or(&test.to_string())));
     }

@@ -79,12 +79,12 @@ impl Clock {
     }
 
     pub(super) fn checked(&mut self, now: Duration, (is_trusted, zone): (bool, TimeZone), cluster: &Cluster) {
-        if self.zone.as_ref() != Some(&zone) {
-            let offset = zone.to_offset(jiff::Timestamp::now());
-            log::info!(
-                "schedules use the time zone {} (UTC{offset})",
-                zone.iana_name().unwrap_or("without a name")
-            );
+        match zone.iana_name() {
+            _ if self.zone.as_ref() == Some(&zone) => {}
+            _ if zone.is_unknown() => {
+                log::warn!("schedules use UTC, because neither TZ nor /etc/localtime names a known time zone")
+            }
+            name => log::info!("schedules use the time zone {}", name.unwrap_or("from TZ or /etc/localtime")),
         }
         (self.is_trusted, self.zone) = (is_trusted, Some(zone));
         self.check_at = Some(now + scaled(if self.is_set() { CHECK_INTERVAL } else { UNTRUSTED_INTERVAL }));

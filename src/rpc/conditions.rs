@@ -98,6 +98,7 @@ codes! {
         HTTPS_NO_CERTIFICATE = "https-no-certificate",
         HTTPS_NOT_LISTENING = "https-not-listening",
         CLOCK_NOT_SET = "clock-not-set",
+        AUTOMATION_BROKEN = "automation-broken",
         ALERT_FAILED = "alert-failed",
         OTHER = "other",
     }

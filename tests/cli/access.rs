@@ -79,6 +79,23 @@ fn a_guest_commands_the_devices_of_its_room() {
     assert!(errors.contains("  kitchen/GPIO4 kitchen/GPIO17\n"), "{errors}");
 }
 
+#[test]
+fn a_token_for_one_device_can_schedule_only_that_device() {
+    let board = kitchen();
+    for line in ["kitchen/GPIO17", "kitchen/GPIO18"] {
+        board.ok(&["gpio", "set", line, "off"]);
+    }
+    let url = new_access(&board, &["--prefix", "devices/kitchen/GPIO17/"]);
+    let schedule = |line| {
+        board.run(&["--endpoints", &url, "gpio", "schedule", line, "--from", "18:00", "--to", "19:00"])
+    };
+    let (status, _, errors) = schedule("kitchen/GPIO17");
+    assert_eq!(status, 0, "{errors}");
+    assert_eq!(schedule("kitchen/GPIO18").0, 1);
+    let keys = board.ok(&["get", "devices/", "--prefix", "--keys-only"]);
+    assert!(keys.contains("GPIO17/schedule") && !keys.contains("GPIO18/schedule"), "{keys}");
+}
+
 /// Errors of flags show what was given.
 #[test]
 fn no_error_shows_the_secret_of_an_access() {

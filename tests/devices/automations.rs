@@ -31,6 +31,7 @@ fn mistakes_are_rejected_with_an_example() {
         ("wire hall/temp hall/lamp", "--below 20 --until 21"),
         ("wire hall/temp hall/lamp --below 20", "for example --below 20 --until 21"),
         ("wire hall/temp hall/lamp --above 28 --until 30", "for example --above 28 --until 27"),
+        ("wire hall/temp hall/lamp --below 68F --until 70F", "not in F"),
         ("wire hall/temp hall/lamp --below 1 --above 2 --until 3", "cannot be used with"),
         ("wire hall/temp hall/lamp --below 1 --until 2 --toggle", "cannot be used with"),
         (
@@ -100,6 +101,17 @@ fn windows_are_added_paused_and_removed() {
     board.run("solder gpio schedule hall/lamp --from 10 --to 14 --remove");
     board.is("hall/lamp", "off");
     assert_eq!(board.run("solder gpio automations -w json"), "[]\n");
+}
+
+#[test]
+fn the_status_reports_broken_automations() {
+    let Some(board) = hall() else { return };
+    for (value, expected) in
+        [("at dusk", "is not a window"), ("1 to 2 while attic/door on", "needs attic/door")]
+    {
+        board.run(&format!("solder put devices/hall/lamp/schedule '{value}'"));
+        board.shows("solder status | grep -F '[automation-broken] hall/lamp'", expected);
+    }
 }
 
 #[test]

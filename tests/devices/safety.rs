@@ -89,9 +89,13 @@ fn timed_commands_and_pulses_work_from_any_board() {
             run(&["gpio", "set", "m0/pump", "on", "--for", "100ms"]).1.starts_with("m0/pump is on for 100ms")
         );
         until("the pump is off again", || shed.calls("pump") == format!("off{}", " on off".repeat(from + 1)));
+        assert!(
+            run(&["gpio", "set", "m0/lamp", "off", "--for", "1s"]).1.starts_with("m0/lamp is off for 1s")
+        );
         assert!(run(&["gpio", "pulse", "m0/lamp"]).2.contains("--for"));
         assert!(run(&["gpio", "set", "m0/pump", "toggle", "--for", "1s"]).2.contains("--for needs"));
     }
+    assert!(!ok(&shed.cluster, &["gpio", "set", "m0/door", "off", "--for", "1s"]).contains("pulsed"));
     assert_eq!(shed.calls("door"), "on off on off");
 }
 

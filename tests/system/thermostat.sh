@@ -31,15 +31,15 @@ trap '"$vm" rm "${boards[@]}" >/dev/null 2>&1 || true' EXIT
 on() {
     local board=$1
     shift
-    "$vm" exec "$board" -- "$@"
+    "$vm" exec "$board" -- env SOLDER_COMMAND_TIMEOUT=60s "$@"
 }
 
 # soon TEXT BOARD COMMAND...: repeats a command until it prints the text.
 soon() {
-    local text=$1 end=$((SECONDS + 180))
+    local text=$1 end=$((SECONDS + 180)) output
     shift
-    until [[ $(on "$@" 2>&1) == *"$text"* ]]; do
-        [ "$SECONDS" -lt "$end" ] || fail "$*: no \"$text\""
+    until output=$(on "$@" 2>&1 || true) && [[ $output == *"$text"* ]]; do
+        [ "$SECONDS" -lt "$end" ] || fail "$*: expected \"$text\", got \"$output\""
         sleep 0.2
     done
 }
@@ -54,7 +54,9 @@ serve() {
         on hall sh -ec "mount -t tmpfs none /sys/class; mkdir -p /sys/class/hwmon/hwmon$boots; cd /sys/class/hwmon/hwmon$boots
             echo lm75 >name; ln -s /sys/devices/platform/gpio-sim.0/gpiochip0/sim_gpio9/value temp1_input"
     fi
-    "$vm" exec -d "$1" -- solder serve --data-dir /var/lib/solder --config-file /var/lib/solder.toml --name "$@" >/dev/null
+    # Emulated boards are slow.
+    "$vm" exec -d "$1" -- solder serve --data-dir /var/lib/solder --config-file /var/lib/solder.toml \
+        --heartbeat-interval 500 --election-timeout 5000 --name "$@" >/dev/null
 }
 
 configure() { on "$1" sh -c "printf '%s\n' '$2' >/var/lib/solder.toml; sync"; }

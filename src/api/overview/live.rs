@@ -27,7 +27,9 @@ pub(in crate::api) fn instance(service: &str, board: &str, instance: Option<Inst
 
 /// A device as `State` has it; null: it is gone.
 pub(in crate::api) fn device(name: &DeviceName, house: &House) -> Value {
-    json!({ "board": name.board, "name": name.name, "device": house.state(name) })
+    let state = house.state(name);
+    let broken = state.as_ref().and_then(|state| house.broken_automation(state));
+    json!({ "board": name.board, "name": name.name, "device": state, "broken": broken })
 }
 
 /// Only simulated lines matter here: the page can press them, and use the free ones.

@@ -79,6 +79,10 @@ fn of_device(item: &Value) -> Option<Condition> {
         "away" => return None,
         health if health == "failed" || is_stuck => conditions::DEVICE_FAILED
             .with(reason, "check its wiring, and its entry in the board's config file"),
+        _ if item["broken"].is_string() => conditions::AUTOMATION_BROKEN.with(
+            text(&item["broken"]),
+            "create the automation again, or remove it. See `solder gpio automations`",
+        ),
         _ if device["throttled"] == true => conditions::DEVICE_THROTTLED
             .with("throttled: it changes too often, so its reports or wires are delayed", ""),
         _ => return None,

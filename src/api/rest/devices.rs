@@ -27,7 +27,7 @@ use crate::{
         rights::{COMMAND_BYTES_MAX, Caller, Needs, client_name},
     },
     auth::Need,
-    device::{Action, DEVICES, DeviceName, House, Level, Overview, Part},
+    device::{Action, BoardOverview, DEVICES, DeviceName, House, Overview, Part},
     devices::{Client, Command, Done, Failure, View, When, dangling, find, sensor_names},
     http::{BodyError, Closed, Exchange},
     input,
@@ -96,7 +96,15 @@ pub(in crate::api) async fn overview(api: &Api, caller: &Caller, is_newest: bool
         overview.notes = notes(api, &house);
     }
     overview.devices.retain(|name, _| readable.has(api, name));
-    overview.boards.retain(|name, _| readable.has(api, name));
+    overview.boards.retain(|name, board| {
+        if readable.has(api, name) {
+            return true;
+        }
+        // A client with only some of a board's devices needs to know which automations the board can run.
+        *board =
+            BoardOverview { protocol: board.protocol, located: board.located, ..BoardOverview::default() };
+        overview.devices.keys().any(|device| device.split('/').next() == Some(name))
+    });
     Ok(overview)
 }
 
@@ -179,7 +187,7 @@ async fn change(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<
     let command = command(&text).map_err(wrong)?;
     let done = order(api, caller, &device, &command, &by, when).await?;
     let is_momentary = overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
-    let is_pulse = is_momentary && command != Command::Act(Action::Level(Level::OFF));
+    let is_pulse = is_momentary && !matches!(command, Command::Act(action) if !action.level().is_on());
     let answer = json!({
         "device": device.to_string(), "state": done.state, "shared": done.is_shared, "quorum": api.member.is_current(),
         "pulsed": is_pulse, "notes": overview.notes,

@@ -12,11 +12,25 @@ use crate::{
         TimeOfDay, Trigger, Window, Wire,
     },
     devices::device_name,
+    input,
     rpc::{Compare, CompareOperand, CompareTarget, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest},
     types::KeyRange,
 };
 
 const THRESHOLD: &str = "Thresholds";
+
+/// A number, and the unit that was typed after it.
+#[derive(Clone)]
+struct Limit(f64, String);
+
+impl Limit {
+    fn parse(given: &str) -> Result<Limit, String> {
+        let text = input::bare(given);
+        let (number, unit) =
+            text.split_at(text.rfind(|char: char| char.is_ascii_digit()).map_or(text.len(), |at| at + 1));
+        Ok(Limit(Threshold::parse_limit(number)?, unit.trim().to_owned()))
+    }
+}
 
 #[derive(Args)]
 pub(in crate::cli) struct WireArguments {
@@ -45,16 +59,16 @@ pub(in crate::cli) struct WireArguments {
     #[command(flatten)]
     change: Change,
     /// Switch the output on when the sensor falls below this value.
-    #[arg(long, value_name = "NUMBER", group = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Threshold::parse_limit)]
+    #[arg(long, value_name = "NUMBER", group = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Limit::parse)]
     #[arg(conflicts_with_all = ["toggle", "hold", "invert", "debounce"])]
-    below: Option<f64>,
+    below: Option<Limit>,
     /// Switch the output on when the sensor rises above this value.
-    #[arg(long, value_name = "NUMBER", group = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Threshold::parse_limit)]
+    #[arg(long, value_name = "NUMBER", group = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Limit::parse)]
     #[arg(conflicts_with_all = ["toggle", "hold", "invert", "debounce"])]
-    above: Option<f64>,
+    above: Option<Limit>,
     /// Switch the output off again when the sensor reaches this value.
-    #[arg(long, value_name = "NUMBER", requires = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Threshold::parse_limit)]
-    until: Option<f64>,
+    #[arg(long, value_name = "NUMBER", requires = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Limit::parse)]
+    until: Option<Limit>,
     /// Keep the output on for at least this time.
     #[arg(long, value_name = "DURATION", requires = "limit", help_heading = THRESHOLD, value_parser = values::time)]
     min_on: Option<Duration>,
@@ -145,7 +159,7 @@ fn describe(Progress { wants, until, note }: &Progress) -> String {
 impl WireArguments {
     fn rule(&self) -> Result<Rule, String> {
         let if_unknown = self.if_unknown;
-        let Some(start) = self.below.or(self.above) else {
+        let Some(Limit(start, _)) = self.below.clone().or(self.above.clone()) else {
             let trigger =
                 self.hold.map_or(if self.toggle { Trigger::Toggle } else { Trigger::Follow }, Trigger::Hold);
             let (gesture, debounce) = (self.on.unwrap_or_default(), self.debounce.unwrap_or_default());
@@ -157,7 +171,8 @@ impl WireArguments {
             min_on: self.min_on.unwrap_or_default(),
             min_off: self.min_off.unwrap_or_default(),
             if_unknown: if_unknown.unwrap_or(IfUnknown::Off),
-            ..Threshold::new(self.below.is_some(), start, self.until).map_err(as_flags)?
+            ..Threshold::new(self.below.is_some(), start, self.until.as_ref().map(|until| until.0))
+                .map_err(as_flags)?
         }))
     }
 }
@@ -179,6 +194,19 @@ pub(super) async fn wire(
         "schedule" if pause || resume || remove => Part::Schedule,
         input => Part::Wire(find_device(input, remove, overview)?),
     };
+    let unit = overview.devices.get(&part.source()).map_or("", |sensor| &sensor.unit);
+    let plain = |unit: &str| unit.replace('°', "").to_lowercase();
+    let differs = |typed: &str| !plain(typed).is_empty() && !unit.is_empty() && plain(typed) != plain(unit);
+    if let Some(Limit(_, typed)) = [&arguments.below, &arguments.above, &arguments.until]
+        .into_iter()
+        .flatten()
+        .find(|limit| differs(&limit.1))
+    {
+        return Err(Failure::bad_arguments(format!(
+            "{} measures in {unit}, not in {typed}: convert the values",
+            part.source()
+        )));
+    }
     let key = Key::read(&arguments.output, part, remove, overview, session).await?;
     let automation = match () {
         () if remove => None,

@@ -124,10 +124,9 @@ impl Gate {
 }
 
 impl Threshold {
-    /// Parses a limit such as `20`, `-18.5` or `20,5°C`. A unit is ignored.
+    /// Parses a limit such as `20`, `-18.5` or `20,5`.
     pub fn parse_limit(given: &str) -> Result<f64, String> {
-        let text = input::bare(given).replace('−', "-");
-        let digits = text.trim_end_matches(|char: char| !char.is_ascii_digit());
+        let digits = input::bare(given).replace('−', "-");
         // "1,000" may mean a thousand.
         let is_ambiguous = digits.split_once(',').is_some_and(|(_, fraction)| fraction.len() == 3);
         let number = digits.replace(',', ".").parse().ok().filter(|number: &f64| number.abs() < 1e15);

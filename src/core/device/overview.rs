@@ -106,6 +106,22 @@ impl Overview {
 }
 
 impl House {
+    /// Tells why one of an output's automations cannot work, if it is invalid or reads a device that does not exist.
+    pub fn broken_automation(&self, state: &State) -> Option<String> {
+        let wires = state.wires.iter().map(|(input, text)| (Part::of_source(input), text));
+        wires.chain(state.schedule.iter().map(|text| (Part::Schedule, text))).find_map(|(part, text)| {
+            match Automation::parse(&part, text) {
+                Err(error) => Some(format!("an automation is ignored: {error}")),
+                // A plain wire may wait for its device.
+                Ok(Automation { is_paused: true, .. } | Automation { rule: Rule::Wire(_), .. }) => None,
+                Ok(automation) => automation
+                    .inputs(&part)
+                    .find(|input| self.state(input).is_none())
+                    .map(|input| format!("an automation needs {input}, which does not exist")),
+            }
+        })
+    }
+
     pub fn overview(&self) -> Overview {
         let devices = self.devices().map(|(name, state)| (name.to_string(), state)).collect();
         let board = |(name, list): (&str, Option<&BoardList>)| {

@@ -15,6 +15,9 @@ const HOUR_S: i64 = 3600;
 const NOON_S: i64 = 12 * HOUR_S;
 const DAY_S: i64 = 24 * HOUR_S;
 
+/// A window from sunrise to an earlier time than this ends in the following night.
+const NIGHT_END_S: i64 = 4 * HOUR_S;
+
 /// With larger offsets, a time would no longer belong to the morning or the evening.
 const OFFSET_MAX_S: i64 = 6 * HOUR_S;
 
@@ -57,7 +60,7 @@ impl TimeOfDay {
         let time = match (text.strip_prefix("sunrise"), text.strip_prefix("sunset")) {
             (Some(offset), _) => parse_offset(offset).map(TimeOfDay::Sunrise),
             (_, Some(offset)) => parse_offset(offset).map(TimeOfDay::Sunset),
-            _ => parse_clock(&text).map(TimeOfDay::Clock),
+            _ => parse_clock(&text.replace("midnight", "0").replace("noon", "12")).map(TimeOfDay::Clock),
         };
         time.ok_or_else(|| {
             let text = shown(given);
@@ -208,6 +211,7 @@ impl Window {
         // "sunset to 21:00" must stay closed on a summer evening, instead of running until the next one.
         let crosses_midnight = match (self.from, self.to) {
             (TimeOfDay::Clock(start), TimeOfDay::Clock(end)) => end < start,
+            (TimeOfDay::Sunrise(_), TimeOfDay::Clock(end)) => end < NIGHT_END_S,
             (from, to) => !from.is_morning() && to.is_morning(),
         };
         let end_date = if crosses_midnight { date.tomorrow().ok()? } else { date };

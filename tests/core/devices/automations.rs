@@ -75,6 +75,40 @@ fn a_threshold_switches_exactly_at_its_limits_and_names_its_cause() {
 }
 
 #[test]
+fn thresholds_are_renamed_reversed_and_removed() {
+    let mut pair = pair(Rules::default());
+    pair.put(THERMOSTAT, "below 20 until 22");
+    assert!(pair.heats_at(19.0) && pair.heats_at(20.5));
+    let renamed = "shed/heater/wire/attic/temp";
+    pair.put("attic/temp/info", r#"{"state":"20.5"}"#);
+    pair.move_key(THERMOSTAT, renamed);
+    assert!(pair.heats_at(20.5) && pair.starts["heater"] == 1);
+    pair.put(renamed, "above 25 until 18");
+    assert!(!pair.is_on("heater"), "the value has never been above 25");
+    pair.put(THERMOSTAT, "below 30 until 31");
+    pair.put(renamed, "above 26 until 18");
+    assert!(!pair.heats_at(20.5));
+    pair.delete(renamed);
+    assert!(pair.is_on("heater"), "the remaining threshold takes over");
+}
+
+#[test]
+fn an_override_is_named_after_a_restart_and_a_sensor_failure() {
+    let mut pair = pair(Rules::default());
+    pair.put("shed/heater/schedule", "11:00 to 13:00");
+    pair.command(SHED, "heater", "off");
+    pair.wait(s(1));
+    pair.stop(SHED);
+    pair.start(SHED);
+    assert_eq!((pair.heats_at(22.0), &*pair.note("schedule")), (false, "overridden by a test"));
+    pair.put(THERMOSTAT, "below 20 until 21");
+    pair.command(SHED, "heater", "on");
+    pair.values.clear();
+    pair.wait(s(60));
+    assert_eq!(pair.note("hall/temp"), "overridden by a test");
+}
+
+#[test]
 fn an_output_goes_off_when_its_automation_no_longer_runs() {
     let ends: [fn(&mut Pair, &str, &str); 4] = [
         |pair, key, value| pair.put(key, &format!("paused {value}")),
@@ -231,6 +265,9 @@ fn a_schedule_without_clock_or_location_says_why_it_is_off() {
     let mut pair = pair(Rules::default());
     pair.put("shed/heater/schedule", "sunrise to sunset");
     assert!(!pair.heats_at(22.0) && pair.note("schedule").contains("location"));
+    pair.calendar = calendar("UTC0", "0, 0");
+    pair.put("shed/heater/schedule", "22:00 to sunset");
+    assert!(!pair.heats_at(22.0) && pair.note("schedule").contains("no window opens"));
     pair.clock_s = None;
     pair.put("shed/heater/schedule", "00:00 to 24:00");
     assert!(!pair.heats_at(22.0) && pair.note("schedule").contains("clock"));

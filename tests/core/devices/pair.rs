@@ -149,6 +149,17 @@ impl Pair {
         self.write(delete(KeyRange::single(format!("devices/{key}").as_bytes())));
     }
 
+    /// Moves a value to another key in one transaction, as a rename does.
+    pub(super) fn move_key(&mut self, from: &str, to: &str) {
+        let [from, to] = [from, to].map(|key| format!("devices/{key}"));
+        let success = vec![
+            delete(KeyRange::single(from.as_bytes())),
+            put(to.as_str().into(), &*self.store.text(&from), LeaseId::NONE),
+        ];
+        self.store.txn(&TxnRequest { success, ..TxnRequest::default() }).expect("no lease");
+        self.settle();
+    }
+
     fn write(&mut self, op: TxnOp) {
         self.store.txn(&TxnRequest { success: vec![op], ..TxnRequest::default() }).expect("no lease");
         self.settle();

@@ -21,7 +21,7 @@ fn state_at(calendar: &Calendar, schedule: &str, now_s: i64) -> (bool, Option<i6
 fn automations_as_people_write_them() {
     let (wire, schedule) = (&Part::Wire(DeviceName::new("hall", "temp")), &Part::Schedule);
     for (part, text, expected) in [
-        (wire, "\u{feff}Below 20,5°C until 21°C\r\n", "below 20.5 until 21"),
+        (wire, "\u{feff}Below 20,5 until 21\r\n", "below 20.5 until 21"),
         (
             wire,
             "above −15 until -18 if-unknown ON min-off 300",
@@ -51,6 +51,7 @@ fn automations_as_people_write_them() {
         (wire, "above 28 until 30", "write for example above 28 until 27"),
         (wire, "below", "not valid in a threshold"),
         (wire, "below NaN until inf", "not a number"),
+        (wire, "below 68F until 70F", "not a number"),
         (wire, "below 1,000 until 2000", "not a number"),
         (wire, "below 1 until 2 while window", "not a condition"),
         (wire, "follow while a/b on", "only thresholds and schedules"),
@@ -81,6 +82,8 @@ fn windows_in_local_time() {
         ("22:00 to 06:00 on fri", "2026-01-10T06:00:00+01:00", false, "2026-01-16T22:00:00+01:00"),
         ("00:00 to 24:00 on mon-fri", "2026-01-05T12:00:00+01:00", true, "2026-01-10T00:00:00+01:00"),
         ("9 to 11; 6 to 8; 7 to 9", "2026-01-05T06:30:00+01:00", true, "2026-01-05T11:00:00+01:00"),
+        ("sunrise to midnight", "2026-01-05T23:00:00+01:00", true, "2026-01-06T00:00:00+01:00"),
+        ("sunrise to 02:00", "2026-01-06T01:00:00+01:00", true, "2026-01-06T02:00:00+01:00"),
         // The clocks jump from 02:00 to 03:00.
         ("02:30 to 03:15", "2026-03-29T01:00:00+01:00", false, "2026-03-29T03:00:00+02:00"),
         ("01:00 to 02:30", "2026-03-29T01:00:00+01:00", true, "2026-03-29T03:00:00+02:00"),

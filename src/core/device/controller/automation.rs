@@ -22,6 +22,7 @@ const CLOCK_STEP_MS: u64 = 1000;
 
 const NO_CLOCK: &str = "the board's clock is not synchronized";
 const NO_LOCATION: &str = "the board has no `location` for sunrise and sunset";
+const NEVER: &str = "no window opens within a year, because each would end before it starts";
 const NO_CATCH_UP: &str = "the output's safety settings keep it off until a command or the next change";
 
 /// The time of day.
@@ -84,7 +85,7 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    pub(super) fn new(automation: Automation, demand: bool, is_requested: bool) -> Runner {
+    fn new(automation: Automation, demand: bool, is_requested: bool) -> Runner {
         let (until_s, is_planned, value, was_known, is_overridden, progress) = Default::default();
         Runner {
             automation,
@@ -226,7 +227,7 @@ impl Runner {
         }
         let wakeup_ms = self.until_s.and_then(|until_s| u64::try_from(until_s * 1000 - zero_ms).ok());
         wakeup_ms.inspect(|wakeup_ms| _ = timer.is_due(Duration::from_millis(*wakeup_ms)));
-        Some(Ok(self.demand))
+        Some(if self.demand || self.until_s.is_some() { Ok(self.demand) } else { Err(NEVER.to_owned()) })
     }
 
     /// Without the time, the change that would end an override counts as passed.
@@ -237,12 +238,49 @@ impl Runner {
     }
 }
 
+fn is_below(automation: &Automation) -> bool {
+    matches!(automation.rule, Rule::Threshold(Threshold { is_below: true, .. }))
+}
+
 impl Output {
     /// Tells whether the intent is an "on" that only a running automation would end.
     pub(super) fn depends_on_automation(&self) -> bool {
         self.intent.action.level().is_on()
             && (matches!(self.intent.cause, Cause::Automation(_))
                 || self.runners.values().any(Runner::is_threshold))
+    }
+
+    /// Replaces the thresholds and the schedule. Returns the devices that must be read for them.
+    pub(super) fn set_automations(
+        &mut self,
+        automations: BTreeMap<Part, Automation>,
+        saved: Option<&Saved>,
+        is_requested: bool,
+    ) -> Vec<DeviceName> {
+        let (mut before, mut inputs) = (std::mem::take(&mut self.runners), Vec::new());
+        for (part, automation) in &automations {
+            // An equal automation whose key has gone belongs to a sensor that was renamed.
+            let is_same = |(old, runner): &(&Part, &Runner)| {
+                runner.automation == *automation && (*old == part || !automations.contains_key(old))
+            };
+            let old = before.iter().find(is_same).map(|(old, _)| old.clone());
+            if old.as_ref() != Some(part) {
+                inputs.extend(automation.inputs(part).cloned());
+            }
+            if old.clone().is_some_and(|old| self.intent.cause == Cause::Automation(old)) {
+                self.intent.cause = Cause::Automation(part.clone());
+            }
+            let runner = old.and_then(|old| before.remove(&old)).unwrap_or_else(|| {
+                // An edit keeps the hysteresis, unless it reverses the threshold.
+                let kept = before
+                    .get(part)
+                    .is_some_and(|old| old.demand && is_below(&old.automation) == is_below(automation));
+                let was_saved = saved.is_some_and(|saved| saved.wires.get(&part.source()) == Some(&true));
+                Runner::new(automation.clone(), kept || was_saved, is_requested)
+            });
+            self.runners.insert(part.clone(), runner);
+        }
+        inputs
     }
 
     /// A restored "on" is not driven before the schedule can tell whether it still holds.
@@ -256,7 +294,7 @@ impl Output {
     pub(super) fn poll_automations(&mut self, inputs: &Inputs, timer: &mut Timer) {
         let is_orphan =
             matches!(&self.intent.cause, Cause::Automation(part) if !self.runners.contains_key(part));
-        if is_orphan && self.intent.action.level().is_on() && !self.has_attempt() {
+        if is_orphan && !self.has_attempt() {
             self.decide(Action::Level(Level::OFF), Cause::AutomationEnded);
         }
         self.end_override(timer);
@@ -300,13 +338,17 @@ impl Output {
     pub(super) fn progress(&self) -> BTreeMap<String, Progress> {
         let progress = |(part, runner): (&Part, &Runner)| {
             let mut progress = runner.progress.clone();
-            let differs = runner.value == Some(!self.wanted().is_on()) && self.rules.pulse.is_none();
-            if differs && progress.note.is_empty() {
-                progress.note = match self.cause() {
-                    Cause::Start(_) | Cause::Deadline => NO_CATCH_UP.to_owned(),
-                    Cause::Automation(own) if own == part => NO_CATCH_UP.to_owned(),
-                    cause => format!("overridden by {}", cause.name()),
-                };
+            let level = Level::from(self.wanted().is_on());
+            let differs = runner.value == Some(!level.is_on())
+                && progress.wants != level.to_string()
+                && self.rules.pulse.is_none();
+            match self.cause() {
+                _ if !differs => {}
+                Cause::Start(_) | Cause::Deadline if !self.rules.restores() => {
+                    progress.note = NO_CATCH_UP.into()
+                }
+                Cause::Automation(own) if own == part => progress.note = NO_CATCH_UP.into(),
+                cause => progress.note = format!("overridden by {}", cause.name()),
             }
             (part.source(), progress)
         };

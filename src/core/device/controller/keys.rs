@@ -7,7 +7,6 @@ use std::{
 
 use super::{
     Controller, SyncState,
-    automation::Runner,
     device::{Device, Urgency},
     output::{Cause, Output},
     saved::Saved,
@@ -179,7 +178,7 @@ impl Controller {
                 (Ok(Automation { rule: Rule::Wire(wire), .. }), Some(input)) => {
                     _ = wires.insert(input, (wire, row.rev.main))
                 }
-                (Ok(automation), _) => drop(runners.insert(part, automation)),
+                (Ok(automation), _) => drop(runners.insert(part.clone(), automation)),
             }
         }
         if device.status.notes != notes {
@@ -190,16 +189,10 @@ impl Controller {
         output.sources.retain(|input, source| wires.get(input).is_some_and(|(wire, _)| *wire == source.wire));
         wires.retain(|input, _| !output.sources.contains_key(*input));
         let mut added: Vec<DeviceName> = wires.keys().copied().cloned().collect();
-        output.runners.retain(|part, runner| runners.get(part) == Some(&runner.automation));
-        runners.retain(|part, _| !output.runners.contains_key(*part));
-        for (part, automation) in runners {
-            added.extend(automation.inputs(part).filter(|input| input.board != self.config.board).cloned());
-            // A threshold that is edited keeps its hysteresis.
-            let demand = device.saved.wires.get(&part.source()) == Some(&true);
-            output
-                .runners
-                .insert(part.clone(), Runner::new(automation, demand, self.link.sync == SyncState::Done));
-        }
+        // Just after a start, this board's own store may have lacked a threshold.
+        let saved = Some(&device.saved).filter(|_| !self.link.has_synced);
+        let new_inputs = output.set_automations(runners, saved, self.link.sync == SyncState::Done);
+        added.extend(new_inputs.into_iter().filter(|input| input.board != self.config.board));
         for (input, (wire, revision)) in wires {
             // Just after a start, this board's own store may have lacked the wire.
             let value = device.saved.wires.get(&input.to_string()).copied().filter(|_| !self.link.has_synced);
@@ -279,6 +272,11 @@ impl Controller {
             }
             let Some((device, part)) = self.store(row) else { continue };
             let is_withdrawn = || rows[at..].iter().any(|later| later.tombstone && later.key == row.key);
+            let is_same_change = |later: &RevRecord| {
+                let is_sibling =
+                    |(output, part): (DeviceName, Part)| output == device && part.is_automation();
+                later.rev.main == row.rev.main && DeviceName::of_key(&later.key).is_some_and(is_sibling)
+            };
             let name = &device.name;
             match part {
                 _ if device.board != self.config.board => {
@@ -290,7 +288,10 @@ impl Controller {
                 Part::Set => self.read_mailbox(now, name, false),
                 Part::Press if row.tombstone => self.release(name),
                 Part::Press if !is_withdrawn() => self.read_press(now, name),
-                Part::Wire(_) | Part::Schedule => self.connect_wires(now, name),
+                // A rename deletes a key and puts another, and both must apply together.
+                Part::Wire(_) | Part::Schedule if !rows[at + 1..].iter().any(is_same_change) => {
+                    self.connect_wires(now, name)
+                }
                 Part::Info => self.report_arrived(name),
                 _ => {}
             }
