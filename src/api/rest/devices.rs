@@ -266,6 +266,7 @@ fn found(name: &str, overview: &Overview) -> Result<DeviceName, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::device::Level;
 
     #[test]
     fn commands() {
