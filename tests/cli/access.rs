@@ -85,7 +85,7 @@ fn a_token_for_one_device_can_schedule_only_that_device() {
     for line in ["kitchen/GPIO17", "kitchen/GPIO18"] {
         board.ok(&["gpio", "set", line, "off"]);
     }
-    let url = new_access(&board, &["--prefix", "devices/kitchen/GPIO17/"]);
+    let url = new_access(&board, &["--prefix", "devices/kitchen/GPIO17"]);
     let schedule = |line| {
         board.run(&["--endpoints", &url, "gpio", "schedule", line, "--from", "18:00", "--to", "19:00"])
     };

@@ -24,7 +24,7 @@ case "$1" in
             rm broken
             exit 0
         fi
-        env -i PATH="$PATH" CONFIGURATION_DIRECTORY="$SYSTEMD" STATE_DIRECTORY="$SYSTEMD/data" \
+        env -i PATH="$PATH" CONFIGURATION_DIRECTORY="$SYSTEMD" STATE_DIRECTORY="$SYSTEMD/data" SOLDER_BCRYPT_COST=4 \
             $SOLDER serve >>log 2>&1 </dev/null &
         echo $! >pid
         ;;
@@ -89,6 +89,8 @@ impl Service {
     pub(super) fn run(&self, arguments: &[&str]) -> Ended {
         let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
         self.set(&mut command);
+        // The first command also waits for the server to start.
+        command.env("SOLDER_COMMAND_TIMEOUT", "60s");
         command.env("SOLDER_ENDPOINTS", &self.address).args(arguments).stdin(Stdio::null());
         let ended = command.output().expect("it runs");
         let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
