@@ -2,11 +2,11 @@
 
 use std::{
     env, fs, io,
-    io::Write as _,
+    num::NonZero,
     path::{Path, PathBuf},
 };
 
-use flate2::{Compression, write::GzEncoder};
+use zopfli::{Format, Options};
 
 const PAGE: &str = "src/api/page/files";
 
@@ -28,9 +28,13 @@ pub(crate) fn pack() -> io::Result<()> {
             }
             _ => fs::read_to_string(&path)?,
         };
-        let mut packed = GzEncoder::new(Vec::new(), Compression::best());
-        packed.write_all(text.as_bytes())?;
-        fs::write(out.join(format!("{name}.gz")), packed.finish()?)?;
+        let options = Options { iteration_count: NonZero::new(5).expect("not zero"), ..Options::default() };
+        zopfli::compress(
+            options,
+            Format::Gzip,
+            text.as_bytes(),
+            fs::File::create(out.join(format!("{name}.gz")))?,
+        )?;
     }
     Ok(())
 }
@@ -57,7 +61,7 @@ fn join(name: &str, script: &mut String, joined: &mut Vec<String>) -> io::Result
     Ok(())
 }
 
-/// Removes the blanks that separate nothing. Those in strings, templates and regular expressions stay, and so do the line ends.
+/// Removes blanks, line breaks and trailing separators that have no meaning. Strings, templates and regular expressions are unchanged.
 fn compact_script(script: &str) -> String {
     let is_word = |letter: char| letter.is_alphanumeric() || "_$".contains(letter);
     // What ends each construct that is open, the innermost last.
@@ -76,6 +80,10 @@ fn compact_script(script: &str) -> String {
             (_, '"' | '\'' | '`') => ends.push(letter),
             (_, '/') if "(=,!&|?:".contains(before) => ends.push(letter),
             (_, '{') => ends.push('}'),
+            (_, '\n') if ";,".contains(before) && "})]".contains(after) => {
+                compact.truncate(compact.len() - 2)
+            }
+            (_, '\n') if ";,{([".contains(before) || "})].?:".contains(after) => drop(compact.pop()),
             (_, ' ') if before != after && !(is_word(before) && is_word(after)) => drop(compact.pop()),
             _ => {}
         }

@@ -6,8 +6,6 @@ import { plot, range, scaled } from "./plot.js";
 import { get } from "./server.js";
 import { capital, clock, dayOf, number, when } from "./words.js";
 
-const DAY_MS = 86400000;
-
 /** Asked once for each page. What comes later is in the reports, which the page gets anyway. */
 const days = new Map();
 
