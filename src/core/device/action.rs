@@ -1,6 +1,6 @@
 //! What a command asks an output to do, and its text form in the key `set`.
 
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
 use super::Level;
 use crate::input;
@@ -8,12 +8,14 @@ use crate::input;
 /// The most characters of a client's value that an error message repeats.
 const SHOWN_CHARS_MAX: usize = 40;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Action {
     Level(Level),
     /// Keep the level for this time. Then the output goes off, unless a threshold or a schedule wants it on.
+    #[display("{_0} for {}", input::write_duration(*_1))]
     Timed(Level, Duration),
     /// Trigger a momentary output.
+    #[display("pulse")]
     Pulse,
 }
 
@@ -38,16 +40,6 @@ impl Action {
         match self {
             Action::Level(level) | Action::Timed(level, _) => level,
             Action::Pulse => Level::ON,
-        }
-    }
-}
-
-impl fmt::Display for Action {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Action::Level(level) => level.fmt(f),
-            Action::Timed(level, time) => write!(f, "{level} for {}", input::write_duration(*time)),
-            Action::Pulse => f.write_str("pulse"),
         }
     }
 }

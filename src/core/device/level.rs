@@ -53,16 +53,12 @@ impl From<bool> for Level {
 /// `on`, `off`, or a percentage such as `37.5%`.
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (percent, rest) = (self.0 / 10_000, self.0 % 10_000);
         match *self {
             Level::OFF => f.write_str("off"),
             Level::ON => f.write_str("on"),
-            Level(millionths) => {
-                let (percent, rest) = (millionths / 10_000, millionths % 10_000);
-                match rest {
-                    0 => write!(f, "{percent}%"),
-                    rest => write!(f, "{percent}.{}%", format!("{rest:04}").trim_end_matches('0')),
-                }
-            }
+            _ if rest == 0 => write!(f, "{percent}%"),
+            _ => write!(f, "{percent}.{}%", format!("{rest:04}").trim_end_matches('0')),
         }
     }
 }

@@ -1,14 +1,13 @@
 //! Names of devices, and the keys that belong to them.
 
-use std::fmt;
-
 use crate::types::Bytes;
 
 /// All keys of devices begin with this; so do the lists of boards, `devices/<board>`.
 pub const DEVICES: &str = "devices/";
 
 /// `kitchen/lamp`: the device `lamp` of the board `kitchen`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{board}/{name}")]
 pub struct DeviceName {
     pub board: String,
     pub name: String,
@@ -99,12 +98,6 @@ impl DeviceName {
             },
         };
         (!board.is_empty() && !name.is_empty()).then(|| (DeviceName::new(board, name), part))
-    }
-}
-
-impl fmt::Display for DeviceName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.board, self.name)
     }
 }
 

@@ -64,7 +64,8 @@ impl Gesture {
 }
 
 /// What a wire does while its input has failed or is offline.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum IfUnknown {
     Off,
     On,
@@ -79,12 +80,6 @@ impl IfUnknown {
             "hold" => Ok(IfUnknown::Hold),
             other => Err(format!("{:?} is not valid for if-unknown: write off, on or hold", shown(other))),
         }
-    }
-}
-
-impl fmt::Display for IfUnknown {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{self:?}").to_ascii_lowercase())
     }
 }
 
