@@ -11,7 +11,10 @@ use std::{cell::Cell, time::Duration};
 use serde::Deserialize;
 
 use super::{Board, JoinUrl, Registered, url::SECRET_BYTES};
-use crate::client::{Endpoint, PlainAnswer, PlainRequest, ask_plain};
+use crate::{
+    client::{Endpoint, PlainAnswer, PlainRequest, ask_plain},
+    input::percent_encode,
+};
 
 /// If a host does not answer within this time, the next is asked.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -95,7 +98,7 @@ impl<'a> Service<'a> {
     /// Registers this board. Returns false if the id is registered already.
     pub(super) async fn register(&self, id: &str, name: &str, urls: &[String]) -> Result<bool, ServiceError> {
         let value: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
-        let body = format!("value={}", escaped(&value.join(",")));
+        let body = format!("value={}", percent_encode(&value.join(","), b""));
         let answer = self.ask("PUT", &format!("/{id}?prevExist=false"), &body).await?;
         match self.read(&answer) {
             Ok(_) => Ok(true),
@@ -138,26 +141,18 @@ impl<'a> Service<'a> {
             return Ok(found.node);
         }
         let Trouble { code, message, cause } = trouble(answer);
+        let hosts = self.hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let (token, status) = (self.token, answer.status);
         Err(ServiceError::Useless(match code {
             KEY_NOT_FOUND => format!(
-                "the discovery service at {} does not know the token {}: it has ended, or the URL is of another service: make a new \
-                 one with `solder discovery new`, or `solder invite` on a member of the cluster",
-                self.host_names(),
-                self.token
+                "the discovery service at {hosts} does not know the token {token}: it has ended, or the URL is of another service: make a new \
+                 one with `solder discovery new`, or `solder invite` on a member of the cluster"
             ),
-            0 => format!(
-                "{} answered {} and is no discovery service: check the URL of --discovery",
-                self.host_names(),
-                answer.status
-            ),
-            code => {
-                format!("the discovery service at {} refuses: {message} ({code}) {cause}", self.host_names())
+            0 => {
+                format!("{hosts} answered {status} and is no discovery service: check the URL of --discovery")
             }
+            code => format!("the discovery service at {hosts} refuses: {message} ({code}) {cause}"),
         }))
-    }
-
-    fn host_names(&self) -> String {
-        self.hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -184,14 +179,6 @@ fn boards(token: Node) -> Vec<Board> {
 fn board(node: &Node) -> Option<Board> {
     let id = node.key.rsplit('/').next().filter(|id| *id != "_config" && !id.is_empty())?;
     Some(Board::of_value(id.to_owned(), &node.value))
-}
-
-/// Percent-encodes text for a form.
-fn escaped(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes()
-        .map(|byte| if plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") })
-        .collect()
 }
 
 #[cfg(test)]
@@ -264,8 +251,8 @@ mod tests {
 
     #[test]
     fn forms_are_escaped() {
-        assert_eq!(escaped("b1=http://h:1"), "b1%3Dhttp%3A%2F%2Fh%3A1");
-        assert_eq!(escaped("\u{fc} a"), "%C3%BC%20a");
+        assert_eq!(percent_encode("b1=http://h:1", b""), "b1%3Dhttp%3A%2F%2Fh%3A1");
+        assert_eq!(percent_encode("\u{fc} a", b""), "%C3%BC%20a");
     }
 
     #[test]

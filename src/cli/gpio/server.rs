@@ -56,7 +56,7 @@ impl Devices<'_> {
     /// Lets a device do something. Returns the sentence that says what it has now.
     pub(super) async fn order(&self, given: &str, command: &str, when_back: bool) -> Result<String, Failure> {
         let when = if when_back { "back" } else { "now" };
-        let query = format!("?command={}&when={when}&as=solder%20gpio", escaped(command.as_bytes()));
+        let query = format!("?command={}&when={when}&as=solder%20gpio", input::percent_encode(command, b"/"));
         let action = Action::parse(command).ok();
         match self.ask("PUT", given, &query, PATIENCE).await {
             Ok(answer) => {
@@ -125,7 +125,7 @@ impl Devices<'_> {
         query: &str,
         time: Duration,
     ) -> Result<Value, ClientError> {
-        let path = format!("/devices/{}{query}", escaped(input::bare(given).as_bytes()));
+        let path = format!("/devices/{}{query}", input::percent_encode(input::bare(given), b"/"));
         let answer = self.session.client.page_of_led(method, &path, time).await?;
         let answer: Value = serde_json::from_str(&answer).unwrap_or_default();
         tell(answer["notes"].as_array().into_iter().flatten().filter_map(Value::as_str));
@@ -198,11 +198,4 @@ fn record(kv: &KeyValue) -> RevRecord {
         lease: LeaseId(kv.lease),
         tombstone: false,
     }
-}
-
-fn escaped(text: &[u8]) -> String {
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/-._~".contains(byte);
-    text.iter()
-        .map(|byte| if is_plain(byte) { char::from(*byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
 }

@@ -24,4 +24,4 @@ pub use duration::{HOUR, MILLISECOND, SECOND, duration, whole_seconds, write_dur
 pub use lines::{Line, Lines, text};
 pub use number::{bytes, hexadecimal, switch, whole};
 pub use path::{home, path};
-pub use url::Url;
+pub use url::{Url, percent_encode};
