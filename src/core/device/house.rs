@@ -353,17 +353,8 @@ impl State {
         // Version 0.1 does not mark sensors. Only sensors have a file or a program in place of a line.
         let input = if kind == "sensor" || line.starts_with('/') { Kind::Sensor } else { Kind::Input };
         let kind = if direction == "output" { Kind::Output } else { input };
-        State {
-            kind,
-            dims,
-            momentary,
-            counter,
-            class,
-            line,
-            unit,
-            state: UNKNOWN.to_owned(),
-            ..State::default()
-        }
+        let state = UNKNOWN.to_owned();
+        State { kind, dims, momentary, counter, class, line, unit, state, ..State::default() }
     }
 }
 

@@ -32,9 +32,7 @@ pub(super) fn write(
             let _ = write!(escaped.line, r#"{{"level":"{name}","ts":""#);
             time::write(escaped.line, now);
             escaped.line.push_str(r#"","msg":""#);
-            let start = escaped.line.len();
             escaped.message(message);
-            names::insert(line, start);
             line.push_str("\"}");
         }
         (Format::Console, journal) => {
@@ -43,9 +41,7 @@ pub(super) fn write(
                 escaped.line.push(' ');
             }
             let _ = write!(escaped.line, "{name:<5} ");
-            let start = escaped.line.len();
             escaped.message(message);
-            names::insert(line, start);
         }
     }
     line.push('\n');
@@ -70,10 +66,12 @@ struct Escaped<'a> {
 
 impl Escaped<'_> {
     fn message(&mut self, message: &fmt::Arguments<'_>) {
+        let start = self.line.len();
         // The only possible error is our own: no room.
         if self.write_fmt(*message).is_err() {
             self.line.push_str("...");
         }
+        names::insert(self.line, start);
     }
 
     fn push(&mut self, c: char) -> fmt::Result {
@@ -87,13 +85,11 @@ impl Escaped<'_> {
             (c, false) if c.is_control() => write!(self.line, "{}", c.escape_default())?,
             (c, _) => self.line.push(c),
         }
-        match self.room_bytes.checked_sub(self.line.len() - before) {
-            Some(room_bytes) => self.room_bytes = room_bytes,
-            None => {
-                self.line.truncate(before);
-                return Err(fmt::Error);
-            }
-        }
+        let Some(room_bytes) = self.room_bytes.checked_sub(self.line.len() - before) else {
+            self.line.truncate(before);
+            return Err(fmt::Error);
+        };
+        self.room_bytes = room_bytes;
         Ok(())
     }
 }

@@ -65,16 +65,12 @@ impl NewFile {
 
     /// Reads the whole file again, and gives it its name.
     pub fn finish(mut self) -> Result<Summary, SnapshotError> {
-        self.sync()?;
+        self.file.sync_all().map_err(|error| SnapshotError::io(&self.partial, "cannot be synced", error))?;
         let summary = verify(&self.partial, false)?;
         rename(&self.partial, &self.path)
             .map_err(|error| SnapshotError::io(&self.path, "cannot be written", error))?;
         self.done = true;
         Ok(summary)
-    }
-
-    fn sync(&self) -> Result<(), SnapshotError> {
-        self.file.sync_all().map_err(|error| SnapshotError::io(&self.partial, "cannot be synced", error))
     }
 }
 

@@ -149,10 +149,7 @@ impl Reader {
 
     fn only<T: DeserializeOwned>(&self, at: u64, bytes: &[u8]) -> Result<T, SnapshotError> {
         let items: Option<[T; 1]> = decode_items(bytes).and_then(|items: Vec<T>| items.try_into().ok());
-        match items {
-            Some([item]) => Ok(item),
-            _ => Err(self.broken_at(at, "a block holds something else")),
-        }
+        items.map(|[item]| item).ok_or_else(|| self.broken_at(at, "a block holds something else"))
     }
 
     fn end(&mut self, at: u64, items: &[u8]) -> Result<(), SnapshotError> {

@@ -108,7 +108,7 @@ pub fn restore(
     let path = made.join("wal");
     let disk = Directory::open(&path).map_err(|error| SnapshotError::io(&path, "cannot be made", error))?;
     make_log(disk, wal, &options.membership, restored.applied, rng)?;
-    partial.finish(dir)?;
+    partial.finish(dir).map_err(|error| SnapshotError::io(dir, "cannot be finished", error))?;
     Ok(restored)
 }
 
@@ -194,13 +194,10 @@ impl Partial {
                 removed.map_err(|error| SnapshotError::io(&old, "cannot be removed", error))?;
             }
         }
-        match make_directory(&path) {
-            Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                return Err(SnapshotError::Exists { path });
-            }
-            Err(error) => return Err(SnapshotError::io(&path, "cannot be made", error)),
-        }
+        make_directory(&path).map_err(|error| match error.kind() {
+            ErrorKind::AlreadyExists => SnapshotError::Exists { path: path.clone() },
+            _ => SnapshotError::io(&path, "cannot be made", error),
+        })?;
         let partial = Partial { path, is_inside };
         File::create_new(partial.path.join(MARK))
             .and_then(|_| make_directory(&partial.made()))
@@ -213,12 +210,7 @@ impl Partial {
     }
 
     /// Gives the directory its final name. Its content is durable before that, and the name is durable when this returns.
-    fn finish(self, dir: &Path) -> Result<(), SnapshotError> {
-        let finished = self.try_finish(dir);
-        finished.map_err(|error| SnapshotError::io(dir, "cannot be finished", error))
-    }
-
-    fn try_finish(&self, dir: &Path) -> io::Result<()> {
+    fn finish(self, dir: &Path) -> io::Result<()> {
         let made = self.made();
         sync_directory(&made.join("db"))?;
         sync_directory(&made.join("wal"))?;

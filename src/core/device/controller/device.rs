@@ -288,16 +288,8 @@ impl Device {
         let (line, dims) = (self.spec.line.clone(), self.spec.levels == Levels::Dimmable);
         let momentary = self.output.as_ref().is_some_and(|output| output.rules.pulse.is_some());
         let (counter, class) = (self.counter.is_some(), self.spec.class.clone());
-        Listed {
-            line,
-            direction: direction(self.output.is_some()),
-            kind,
-            unit,
-            dims,
-            momentary,
-            counter,
-            class,
-        }
+        let direction = direction(self.output.is_some());
+        Listed { line, direction, kind, unit, dims, momentary, counter, class }
     }
 
     pub(super) fn report(&self, now: Duration, clock: Clock) -> Report {

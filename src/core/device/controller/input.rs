@@ -83,12 +83,9 @@ impl Controller {
         for (name, device) in &mut self.devices {
             let gestures = device.input.gestures.poll(timer);
             if gestures.contains(&true) {
-                device
-                    .status
-                    .gestures
-                    .iter_mut()
-                    .zip(gestures)
-                    .for_each(|(count, is_new)| *count += u64::from(is_new));
+                for (count, is_new) in device.status.gestures.iter_mut().zip(gestures) {
+                    *count += u64::from(is_new);
+                }
                 device.input.unpublished_since.get_or_insert(timer.now);
                 device.changed(Urgency::Control);
                 recognized.push(name.clone());
