@@ -59,6 +59,12 @@ pub(crate) async fn moment(due: Option<Instant>) {
     yield_now().await;
 }
 
+/// Waits for an event and then returns `value`. This gives the branches of a race a common type.
+pub(crate) async fn returning<T>(event: impl Future, value: T) -> T {
+    event.await;
+    value
+}
+
 /// Returns `None` if the work does not finish in time.
 pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     let timeout = async {

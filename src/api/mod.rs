@@ -63,7 +63,7 @@ use crate::{
     logging::RateLimit,
     member::{self, Applied, Member},
     rpc, store,
-    types::{Command, Error, KeyRange, RangeRequest, Revision, limits},
+    types::{Command, Error, KeyRange, Outcome, RangeRequest, Revision, TxnOutcome, TxnRequest, limits},
 };
 
 /// The version of etcd whose API this is.
@@ -333,5 +333,13 @@ impl Api {
         store::check(&command)?;
         calls::check_size(&command, self.options.request_bytes_max)?;
         self.member.propose(command).await.map_err(Refusal::of_write)
+    }
+
+    /// Like [`Api::propose`], for a transaction.
+    async fn propose_txn(&self, txn: TxnRequest) -> Result<TxnOutcome, Refusal> {
+        match self.propose(Command::Txn(txn)).await?.outcome {
+            Outcome::Txn(txn) => Ok(txn),
+            outcome => panic!("a txn led to {outcome:?}"),
+        }
     }
 }

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     dbus::{Body, Bus, Error},
-    signal::Signal,
+    signal::{Signal, returning},
 };
 
 /// Other machines forget a board that has gone without a word after this time.
@@ -146,10 +146,7 @@ async fn by_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(), Error> {
             while new_owner(&bus.signal().await?).is_none() {}
             Ok::<_, Error>(true)
         };
-        let changed = async {
-            names.changed.raised().await;
-            Ok(false)
-        };
+        let changed = returning(names.changed.raised(), Ok(false));
         if or(has_ended, changed).await? {
             return Ok(());
         }
@@ -195,10 +192,7 @@ async fn answer(names: &SharedNames) -> io::Result<()> {
             tell(TTL_S);
             std::future::pending().await
         });
-        let changed = async {
-            names.changed.raised().await;
-            Ok(())
-        };
+        let changed = returning(names.changed.raised(), Ok(()));
         let result = or(serving, changed).await;
         // If the network is gone, so are the caches that have the names.
         tell(0);

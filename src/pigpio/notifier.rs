@@ -19,7 +19,7 @@ use smol::channel::{Receiver, Sender, bounded};
 use super::protocol::Report;
 use crate::{
     devices::Levels,
-    signal::{Signal, moment},
+    signal::{Signal, moment, returning},
 };
 
 /// As many as pigpio has.
@@ -80,12 +80,8 @@ impl Handle {
 
 impl Notifier {
     pub(super) fn new() -> Notifier {
-        Notifier {
-            begun: Instant::now(),
-            state: RefCell::default(),
-            poke: Signal::new(),
-            changes: OnceCell::new(),
-        }
+        let begun = Instant::now();
+        Notifier { begun, state: RefCell::default(), poke: Signal::new(), changes: OnceCell::new() }
     }
 
     /// Microseconds, which begin anew every 72 minutes.
@@ -156,10 +152,7 @@ impl Notifier {
         let changes = self.changes.get_or_init(|| changes);
         loop {
             let changed = async { Some(changes.recv().await) };
-            let due = async {
-                or(self.poke.raised(), moment(self.next())).await;
-                None
-            };
+            let due = returning(or(self.poke.raised(), moment(self.next())), None);
             match or(changed, due).await {
                 Some(Ok(levels)) => {
                     self.changed(levels);

@@ -5,6 +5,7 @@ use futures_lite::future;
 use super::{Api, Caller, Closed, Fault, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream};
 use crate::{
     rpc,
+    signal::returning,
     types::{Error, KeyRange, LeaseId, limits},
 };
 
@@ -77,10 +78,7 @@ impl ServeStream for rpc::LeaseKeepAliveRequest {
     /// One response for each request, in order; ends after the last request.
     async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
         let ending = lines.ending;
-        let late = async {
-            ending.timeout().await;
-            Err(Closed)
-        };
+        let late = returning(ending.timeout(), Err(Closed));
         Ok(future::or(keep_alive(api, caller, lines), late).await?)
     }
 }

@@ -7,6 +7,7 @@ use super::{Api, Exchange, Fault, Node, Refusal, Registry, Token, document, repl
 use crate::{
     api::calls::next_change,
     member::{WatchId, WatchNews, WatchRequest},
+    signal::returning,
 };
 
 /// What a client waits for.
@@ -52,10 +53,7 @@ pub(super) async fn wait(
         }
         drop(registry);
         let news = async { Some(next_change(&mut stream, &room).await.map(|news| news.what)) };
-        let gone = async {
-            exchange.closed().await;
-            None
-        };
+        let gone = returning(exchange.closed(), None);
         match future::or(gone, news).await {
             Some(Err(error)) => return Err(Refusal::from(error).into()),
             Some(Ok(WatchNews::Events(_) | WatchNews::Part(_))) => {}

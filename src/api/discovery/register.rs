@@ -5,10 +5,7 @@ use super::{
     place::SIZE,
     registry::{Node, check},
 };
-use crate::{
-    store::RevRecord,
-    types::{Command, Outcome, RangeRequest},
-};
+use crate::{store::RevRecord, types::RangeRequest};
 
 /// More rows than a token can have. Other clients can write keys there too, and a token is read whole.
 const ROWS_MAX: i64 = 64;
@@ -17,16 +14,9 @@ impl Registry {
     /// Linearizable. Refused if the token does not exist (any more).
     pub(super) async fn read(api: &Api, token: &Token) -> Result<Registry, Fault> {
         let request = RangeRequest { range: token.keys(), limit: ROWS_MAX, ..RangeRequest::default() };
-        let mut reader = api.member.range(request, false).await?;
+        let reader = api.member.range(request, false).await?;
         let revision = reader.revision();
-        let mut rows = Vec::new();
-        loop {
-            let slice = reader.next().await?;
-            rows.extend(slice.rows.iter().map(RevRecord::from));
-            if slice.end.is_some() {
-                break;
-            }
-        }
+        let rows: Vec<RevRecord> = reader.filter_map(|row| Some(row.into())).await?;
         Registry::of(token, &rows, revision).ok_or_else(|| Trouble::no_key(token, SIZE, 0).into())
     }
 }
@@ -52,11 +42,9 @@ pub(super) async fn register<'m>(
             let cause = format!("{count} members have registered for a cluster of {size}: make a new token");
             return Err(Kind::ReadOnly.because(cause).at(index).into());
         }
-        match api.propose(Command::Txn(registry.enlist(token, id, value))).await?.outcome {
-            Outcome::Txn(txn) if txn.succeeded => return Ok(Node { name: id, value, index: index + 1 }),
-            // The registry has changed since it was read.
-            Outcome::Txn(_) => {}
-            outcome => panic!("a txn led to {outcome:?}"),
+        // The transaction fails if the registry has changed since it was read.
+        if api.propose_txn(registry.enlist(token, id, value)).await?.succeeded {
+            return Ok(Node { name: id, value, index: index + 1 });
         }
     }
 }

@@ -11,10 +11,7 @@ use crate::{
     device::txn::put,
     input::Url,
     member,
-    types::{
-        Command, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Outcome, Revision,
-        TxnRequest, limits,
-    },
+    types::{Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnRequest, limits},
 };
 
 /// As with the public service.
@@ -89,23 +86,16 @@ fn size_of(text: &str) -> Option<u8> {
 }
 
 async fn keep(api: &Api, token: &Token, size: u8, lease: LeaseId) -> Result<(), Refusal> {
-    let is_new = Compare {
-        range: KeyRange::single(token.size()),
-        result: CompareResult::Equal,
-        value: CompareValue::Create(Revision(0)),
-    };
+    let (range, value) = (KeyRange::single(token.size()), CompareValue::Create(Revision(0)));
+    let is_new = Compare { range, result: CompareResult::Equal, value };
     let txn = TxnRequest {
         compare: vec![is_new],
         success: vec![put(token.size(), &*size.to_string(), lease), put(token.mark(), "", lease)],
         failure: Vec::new(),
     };
-    match api.propose(Command::Txn(txn)).await?.outcome {
-        Outcome::Txn(txn) => {
-            assert!(txn.succeeded, "128 drawn bits came twice");
-            Ok(())
-        }
-        outcome => panic!("a txn led to {outcome:?}"),
-    }
+    let outcome = api.propose_txn(txn).await?;
+    assert!(outcome.succeeded, "128 drawn bits came twice");
+    Ok(())
 }
 
 /// The host by which the client has reached this board, if other boards can use it: `board.local`, `10.0.0.1:2379`,

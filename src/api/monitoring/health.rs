@@ -44,13 +44,11 @@ async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
 async fn health(api: &Api, query: &Query, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     let serializable = query.first("serializable") == Some("true");
     let excluded: Vec<&str> = query.all("exclude").collect();
-    match sickness(api, &excluded, serializable).await {
-        None => {
-            let head = Head { status: status::OK, content_type: "text/plain; charset=utf-8", headers: &[] };
-            exchange.reply(head, br#"{"health":"true","reason":""}"#).await
-        }
-        Some(reason) => unhealthy(exchange, &reason).await,
+    if let Some(reason) = sickness(api, &excluded, serializable).await {
+        return unhealthy(exchange, &reason).await;
     }
+    let head = Head { status: status::OK, content_type: "text/plain; charset=utf-8", headers: &[] };
+    exchange.reply(head, br#"{"health":"true","reason":""}"#).await
 }
 
 pub(in crate::api) async fn unhealthy(exchange: &mut Exchange<'_>, reason: &str) -> Result<(), Closed> {
@@ -65,12 +63,8 @@ async fn sickness(api: &Api, excluded: &[&str], serializable: bool) -> Option<St
         Ok(status) => status,
         Err(error) => return Some(format!("RANGE ERROR:{error}")),
     };
-    let alarm = status
-        .alarms
-        .iter()
-        .filter_map(|&(_, kind)| alarm_type(kind).name())
-        .find(|name| !excluded.contains(name));
-    if let Some(name) = alarm {
+    let mut alarms = status.alarms.iter().filter_map(|&(_, kind)| alarm_type(kind).name());
+    if let Some(name) = alarms.find(|name| !excluded.contains(name)) {
         return Some(format!("ALARM {name}"));
     }
     if !serializable && status.leader.is_none() {

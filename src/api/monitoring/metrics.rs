@@ -141,34 +141,26 @@ impl Page {
             writeln!(self.0, "{name}_bucket{{{label}le=\"{}\"}} {count}", seconds(bound)).expect(WRITTEN);
         }
         let (count, sum) = (histogram.count(), seconds(histogram.sum()));
-        let alone = match label.strip_suffix(',') {
-            Some(label) => format!("{{{label}}}"),
-            None => String::new(),
-        };
+        let alone = label.strip_suffix(',').map(|label| format!("{{{label}}}")).unwrap_or_default();
         let infinite = format!("{name}_bucket{{{label}le=\"+Inf\"}} {count}");
         writeln!(self.0, "{infinite}\n{name}_sum{alone} {sum}\n{name}_count{alone} {count}").expect(WRITTEN);
     }
 
     /// Values of one metric, each with its labels.
-    fn each(
-        &mut self,
-        name: &str,
-        kind: &str,
-        help: &str,
-        values: impl IntoIterator<Item = (String, impl Display)>,
-    ) {
-        self.about(name, kind, help);
+    fn samples(&mut self, name: &str, values: impl IntoIterator<Item = (String, impl Display)>) {
         for (labels, value) in values {
             writeln!(self.0, "{name}{{{labels}}} {value}").expect(WRITTEN);
         }
     }
 
     fn gauges(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (String, impl Display)>) {
-        self.each(name, "gauge", help, values);
+        self.about(name, "gauge", help);
+        self.samples(name, values);
     }
 
     fn counters(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (String, u64)>) {
-        self.each(name, "counter", help, values);
+        self.about(name, "counter", help);
+        self.samples(name, values);
     }
 
     /// Peers have etcd's labels.

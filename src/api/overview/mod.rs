@@ -126,11 +126,8 @@ pub(super) async fn may_see_troubles(api: &Api, caller: &Caller) -> bool {
 pub(super) async fn troubles(api: &Api) -> Result<Value, Error> {
     const SHOWN_MAX: i64 = 20;
     const REASON_BYTES_MAX: usize = 2000;
-    let request = RangeRequest {
-        range: KeyRange::prefix(TROUBLES.as_bytes()),
-        limit: SHOWN_MAX,
-        ..RangeRequest::default()
-    };
+    let range = KeyRange::prefix(TROUBLES.as_bytes());
+    let request = RangeRequest { range, limit: SHOWN_MAX, ..RangeRequest::default() };
     let slice = api.member.range(request, true).await?.next().await?;
     let troubles = slice.rows.iter().map(|row| {
         let name = String::from_utf8_lossy(&row.key[TROUBLES.len()..]);

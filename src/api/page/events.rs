@@ -41,7 +41,7 @@ use crate::{
     http::Room,
     member::{WatchId, WatchMessage, WatchStream, changes_after, changes_in},
     services::SERVICES,
-    signal::{Job, finished},
+    signal::{Job, finished, returning},
     store::RevRecord,
     types::{Bytes, Error, KeyRange, RangeRequest, Revision},
 };
@@ -145,8 +145,7 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
         }
         live.run().await
     };
-    let ended = result.await;
-    match ended {
+    match result.await {
         // The page connects again, and gets the reason if it lasts.
         Err(Fault::Refused(refusal)) => {
             live.send("trouble", &json!({ "why": api.explain(refusal).text() })).await?;
@@ -294,18 +293,9 @@ impl Live<'_, '_> {
         #[cfg(feature = "gpio")]
         let devices = &mut self.devices;
         let Live { exchange, asking, stream, room, .. } = self;
-        let late = async {
-            Timer::at(due.unwrap_or_else(Instant::now)).await;
-            Happened::Late
-        };
-        let gone = async {
-            exchange.closed().await;
-            Happened::Gone
-        };
-        let asked = async {
-            finished(asking).await;
-            Happened::Asked
-        };
+        let late = returning(Timer::at(due.unwrap_or_else(Instant::now)), Happened::Late);
+        let gone = returning(exchange.closed(), Happened::Gone);
+        let asked = returning(finished(asking), Happened::Asked);
         let news = async { Happened::News(next_change(stream, room).await) };
         #[cfg(feature = "gpio")]
         let news = future::or(news, async {

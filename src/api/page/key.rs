@@ -83,8 +83,11 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
     api.authorize(caller, Needs::of(Need::Read(KeyRange::single(key.clone())))).await?;
     let before = query.first("before").and_then(|text| text.parse::<i64>().ok()).filter(|before| *before > 0);
     let mut before = before.ok_or(Refusal::REVISION)?;
-    let (mut versions, mut end) = (Vec::new(), None);
-    while versions.len() < VERSIONS_MAX {
+    let mut versions = Vec::new();
+    let end = loop {
+        if versions.len() == VERSIONS_MAX {
+            break None;
+        }
         // 0 would be the newest.
         let found = if before > 1 { at(api, &key, Revision(before - 1)).await } else { Ok(None) };
         match found {
@@ -92,17 +95,13 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
                 versions.push(value(api, &row.as_record()));
                 before = row.rev.main.0;
             }
-            Ok(None) => {
-                end = Some("The key did not exist before.");
-                break;
-            }
+            Ok(None) => break Some("The key did not exist before."),
             Err(Error::Compacted(_)) => {
-                end = Some("Older values are not kept: the history before them was compacted.");
-                break;
+                break Some("Older values are not kept: the history before them was compacted.");
             }
             Err(error) => return Err(error.into()),
         }
-    }
+    };
     send_json(exchange, json!({ "versions": versions, "before": before, "end": end })).await
 }
 
@@ -120,12 +119,7 @@ pub(super) async fn change(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     api.check_value(caller, &key, value.as_bytes()).await?;
     // A changed value keeps its lease.
     let ignore_lease = shown > Revision(0);
-    let put = PutRequest {
-        key: key.clone(),
-        value: value.as_bytes().into(),
-        ignore_lease,
-        ..PutRequest::default()
-    };
+    let put = PutRequest { key: key.clone(), value: value.into(), ignore_lease, ..PutRequest::default() };
     only_if_shown(api, key, shown, TxnOp::Put(put), exchange).await
 }
 
@@ -143,18 +137,17 @@ async fn only_if_shown(
     op: TxnOp,
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Fault> {
-    match api.propose(Command::Txn(txn::if_unchanged(key, shown, vec![op]))).await?.outcome {
-        Outcome::Txn(txn) if txn.succeeded => {
-            send_json(exchange, json!({ "revision": txn.revision.0 })).await
-        }
-        _ => {
-            let why = match shown {
-                Revision(0) => "there is such a key already: nothing was changed",
-                _ => {
-                    "the key was changed by another client meanwhile: nothing was overwritten. Look at the new value, and change that"
-                }
-            };
-            Err(Refusal::told(Code::FailedPrecondition, why).into())
-        }
+    let applied = api.propose(Command::Txn(txn::if_unchanged(key, shown, vec![op]))).await?;
+    if let Outcome::Txn(txn) = applied.outcome
+        && txn.succeeded
+    {
+        return send_json(exchange, json!({ "revision": txn.revision.0 })).await;
     }
+    let why = match shown {
+        Revision(0) => "there is such a key already: nothing was changed",
+        _ => {
+            "the key was changed by another client meanwhile: nothing was overwritten. Look at the new value, and change that"
+        }
+    };
+    Err(Refusal::told(Code::FailedPrecondition, why).into())
 }

@@ -31,6 +31,7 @@ use crate::{
     },
     http::{Closed, Exchange, Head},
     member::{SharedEvent, WatchEvent, WatchId, WatchNews, WatchRequest},
+    signal::returning,
     types::{Error, KeyRange, Revision, limits},
 };
 
@@ -66,10 +67,7 @@ pub(in crate::api) async fn watch(
     let room = exchange.room();
     exchange.chunk(format!(": watching from revision {start}\n\n").as_bytes()).await?;
     loop {
-        let gone = async {
-            exchange.closed().await;
-            None
-        };
+        let gone = returning(exchange.closed(), None);
         let Some(message) = future::or(gone, async { Some(next_change(&mut stream, &room).await) }).await
         else {
             return Ok(exchange.finish().await?);

@@ -30,7 +30,7 @@ use crate::{
     input,
     types::{
         Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
-        Outcome, PutRequest, RangeRequest, Revision, TxnOp, TxnPart, TxnRequest, limits,
+        PutRequest, RangeRequest, Revision, TxnOp, TxnPart, TxnRequest, limits,
     },
 };
 
@@ -303,11 +303,7 @@ async fn propose_once(
     success: Vec<TxnOp>,
 ) -> Result<Option<TxnPart>, Refusal> {
     let txn = TxnRequest { compare: condition.compares(range), success, failure: Vec::new() };
-    let mut applied = api.propose(Command::Txn(txn)).await?;
-    match &mut applied.outcome {
-        Outcome::Txn(txn) => Ok(txn.parts.pop()),
-        outcome => panic!("a txn led to {outcome:?}"),
-    }
+    Ok(api.propose_txn(txn).await?.parts.pop())
 }
 
 impl Condition {

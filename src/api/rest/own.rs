@@ -24,6 +24,7 @@ use crate::{
     http::{Closed, Exchange, decode_path},
     member::{WatchId, addresses, changes_after, changes_in},
     services::{Instance, SERVICES, of_key},
+    signal::returning,
     types::{Error, KeyRange, Revision},
 };
 
@@ -134,10 +135,7 @@ async fn wait(api: &Api, board: &str, after: Revision, exchange: &mut Exchange<'
         |key: &[u8]| !key.starts_with(SERVICES.as_bytes()) || of_key(key).is_some_and(|of| of.1 == board);
     loop {
         let news = async { Ok(next_change(&mut stream, &room).await?) };
-        let gone = async {
-            exchange.closed().await;
-            Err(Fault::Closed)
-        };
+        let gone = returning(exchange.closed(), Err(Fault::Closed));
         let changes = changes_in(future::or(gone, news).await?.what);
         if changes.is_none_or(|events| events.iter().any(|event| is_own(&event.record.key))) {
             return Ok(());

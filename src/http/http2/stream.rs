@@ -19,6 +19,7 @@ use super::{FRAME_BYTES, STREAM_BYTES, Session};
 use crate::{
     budget::Share,
     http::{BodyError, Closed, Requester, Room, limits::PROGRESS_BYTES_MIN, requester::Headers},
+    signal::returning,
 };
 
 /// What h2 allocates for each frame in its queue.
@@ -153,10 +154,7 @@ impl Stream {
     /// Returns some received bytes. `None`: the client sends no more, or the server is stopping. Cancel-safe.
     pub async fn receive(&mut self) -> Result<Option<Bytes>, Closed> {
         let bytes = if self.held.is_empty() {
-            let stopped = async {
-                self.session.shared.stopped().await;
-                None
-            };
+            let stopped = returning(self.session.shared.stopped(), None);
             let Some(bytes) = or(poll_fn(|cx| self.input.poll_data(cx)), stopped).await else {
                 return Ok(None);
             };

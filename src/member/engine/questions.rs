@@ -13,7 +13,7 @@ use futures_lite::future::or;
 use crate::{
     peer::PeerEvent,
     replica::{PeerMessage, Question, Reply, UNASKED},
-    signal::{Signal, within},
+    signal::{Signal, returning, within},
     types::NodeId,
 };
 
@@ -90,10 +90,7 @@ impl Engine {
         self.ask(Ask::Say(PeerMessage::Question { from, to, number, question }));
         let replied = async { Some(slot.get().await) };
         let leader = self.look(|core| core.leader());
-        let is_changed = async {
-            self.until(|core| core.leader() != leader).await;
-            None
-        };
+        let is_changed = returning(self.until(|core| core.leader() != leader), None);
         within(AGAIN_AFTER, or(replied, is_changed)).await?.filter(|reply| *reply != Reply::NotLeading)
     }
 }

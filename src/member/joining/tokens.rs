@@ -164,20 +164,15 @@ impl Member {
     }
 
     async fn read_tokens(&self, range: KeyRange) -> Result<Vec<Kept>, Error> {
-        let mut reader = self.range_of_all(RangeRequest { range, ..RangeRequest::default() }).await?;
-        let mut tokens = Vec::new();
-        loop {
-            let slice = reader.next().await?;
-            // Keys that do not hold a token are skipped.
-            tokens.extend(slice.rows.iter().filter_map(|row| {
+        let reader = self.range_of_all(RangeRequest { range, ..RangeRequest::default() }).await?;
+        // Keys that do not hold a token are skipped.
+        reader
+            .filter_map(|row| {
                 let id = str::from_utf8(row.key.strip_prefix(TOKENS.as_bytes())?).ok()?.to_owned();
                 let token = serde_json::from_slice(row.value).ok().filter(|token| self.is_ours(token))?;
                 Some(Kept { id, token, lease: row.lease, modified: row.rev.main })
-            }));
-            if slice.end.is_some() {
-                return Ok(tokens);
-            }
-        }
+            })
+            .await
     }
 
     /// Replaces the secrets in tokens that older builds have stored. Old revisions still contain them until the next

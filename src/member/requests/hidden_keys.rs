@@ -98,16 +98,8 @@ impl Member {
         let range = KeyRange::prefix(PRIVATE);
         let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
         // As this member's own store has them.
-        let mut reader =
-            RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
-        let mut leases = BTreeSet::new();
-        loop {
-            let slice = reader.next().await?;
-            leases.extend(slice.rows.iter().map(|row| row.lease));
-            if slice.end.is_some() {
-                break;
-            }
-        }
+        let reader = RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
+        let leases: BTreeSet<LeaseId> = reader.filter_map(|row| Some(row.lease)).await?;
         let check = move |store_thread: &mut StoreThread| {
             let mut private = BTreeSet::new();
             for id in leases {

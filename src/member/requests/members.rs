@@ -13,7 +13,7 @@ use crate::{
     logging::with_names,
     peer::{PeerFigures, PeerUrl},
     replica::{Question, Reply},
-    signal::within,
+    signal::{returning, within},
     types::{
         Bytes, ClusterChange, ClusterRow, Command, Error, MemberRow, MembershipChange, NodeId, RoleChange,
     },
@@ -252,11 +252,7 @@ impl Member {
             let node = core.replica.node();
             node.membership().contains(id) && node.durable() >= node.last().index
         });
-        future::or(added, async {
-            kept.await;
-            Ok(())
-        })
-        .await
+        future::or(added, returning(kept, Ok(()))).await
     }
 
     /// The id is random. etcd makes it from the clock, but the clocks of boards may say 1970.

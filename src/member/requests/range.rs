@@ -14,7 +14,7 @@ use std::{
 use crate::{
     budget::{Budget, Share},
     signal::within,
-    store::{HashAt, RangeCursor, RangeSlice, ReadError, RevRecord, SliceLimits},
+    store::{HashAt, RangeCursor, RangeSlice, ReadError, Record, RevRecord, SliceLimits},
     types::{Error, KeyRange, KeyRev, RangeAt, RangeRequest, Revision},
 };
 
@@ -153,6 +153,21 @@ impl RangeReader {
         let slice = sliced.read.expect("any size was allowed");
         (self.rest, self._read) = if slice.end.is_none() { (Some(rest), None) } else { (None, Some(rest)) };
         Ok(slice)
+    }
+
+    /// Reads all remaining slices, and collects what `select` returns for their rows.
+    pub(crate) async fn filter_map<T, C: Default + Extend<T>>(
+        mut self,
+        select: impl Fn(Record<'_>) -> Option<T>,
+    ) -> Result<C, Error> {
+        let mut selected = C::default();
+        loop {
+            let slice = self.next().await?;
+            selected.extend(slice.rows.iter().filter_map(&select));
+            if slice.end.is_some() {
+                return Ok(selected);
+            }
+        }
     }
 }
 

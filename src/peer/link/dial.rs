@@ -20,7 +20,11 @@ use async_io::Async;
 use futures_lite::future::or;
 use smol::{channel::bounded, lock::Semaphore};
 
-use crate::{input::Url, signal::within, types::NodeId};
+use crate::{
+    input::Url,
+    signal::{returning, within},
+    types::NodeId,
+};
 
 use crate::peer::{
     protocol::{LOOKUP_MAX, Purpose, Refusal, STEADY, greeting_check},
@@ -110,10 +114,7 @@ async fn keep_connecting(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     loop {
         until_wanted(&peer, lane).await;
         let Some(url) = url(&peer, attempt) else { continue };
-        let is_changed = async {
-            lane.again.raised().await;
-            None
-        };
+        let is_changed = returning(lane.again.raised(), None);
         let Some(found) = or(async { Some(look_up(&shared.lookups, &url).await) }, is_changed).await else {
             continue;
         };
