@@ -57,11 +57,8 @@ impl Profile {
             }
             name => Profile::named(name).map(Some).ok_or_else(|| {
                 let suggestion = suggestion(name, Profile::names().chain(["auto", "none"]));
-                let names: Vec<&str> = Profile::names().collect();
-                format!(
-                    "there is no board {name:?}{suggestion} (known: {}, auto, none, or the path of a file)",
-                    names.join(", ")
-                )
+                let names = Vec::from_iter(Profile::names()).join(", ");
+format!("there is no board {name:?}{suggestion} (known: {names}, auto, none, or the path of a file)")
             }),
         }
     }
@@ -112,10 +109,8 @@ fn by_model(model: &str) -> Option<Profile> {
         fitting.map(String::len).max()
     };
     let profiles = Profile::names().filter_map(Profile::named);
-    profiles
-        .filter_map(|profile| Some((fit(&profile)?, profile)))
-        .max_by_key(|(length, _)| *length)
-        .map(|(_, p)| p)
+    let fitting = profiles.filter_map(|profile| Some((fit(&profile)?, profile)));
+    fitting.max_by_key(|(length, _)| *length).map(|(_, profile)| profile)
 }
 
 fn settable(entry: &Entry) -> Result<&'static Key, String> {

@@ -92,11 +92,7 @@ pub(super) fn settings(reading: &mut Reading<'_>) -> Result<Option<Settings>, St
     reading.warnings.extend(shared(&devices));
     reading.warnings.extend(join_interlocks(&mut devices));
     warn_without_unit(reading);
-    let location = Some(reading.text("location")).filter(|text| !text.is_empty());
-    let location = location
-        .map(|text| Location::parse(&text))
-        .transpose()
-        .map_err(|error| reading.error("location", error))?;
+    let location = reading.optional("location", Location::parse)?;
     let trusts_clock = reading.switch("trust-clock")?;
     let has_clients = !reading.list("pigpio").is_empty();
     let chips = match text.to_ascii_lowercase().as_str() {
@@ -201,10 +197,8 @@ fn devices(reading: &Reading<'_>) -> Result<BTreeMap<String, Device>, String> {
         let classes = Vec::from_iter(classes(device.is_output(), is_sensor).map(|class| (class, class)));
         let class = section.word("class", &classes)?.unwrap_or_default();
         if is_sensor && !class.is_empty() && !units_of(class).contains(&device.unit()) {
-            return Err(section.wrong(format_args!(
-                "the class {class} needs one of these units: {}",
-                units_of(class).join(", ")
-            )));
+            let units = units_of(class).join(", ");
+            return Err(section.wrong(format_args!("the class {class} needs one of these units: {units}")));
         }
         Ok((name, Device { class: class.to_owned(), ..device }))
     };
@@ -263,17 +257,13 @@ fn shared(devices: &BTreeMap<String, Device>) -> Vec<String> {
     let mut first: BTreeMap<&str, &str> = BTreeMap::new();
     let mut warnings = Vec::new();
     for (name, device) in devices {
-        let line = match &device.kind {
-            devices::Kind::Command(_) | devices::Kind::Sensor(_) => continue,
-            _ => &*device.line,
-        };
-        match first.get(line) {
-            Some(other) => {
-                warnings.push(format!(
-                    "devices {other} and {name} have the same line, {line}: only one can work"
-                ));
-            }
-            None => drop(first.insert(line, name)),
+        if matches!(device.kind, devices::Kind::Command(_) | devices::Kind::Sensor(_)) {
+            continue;
+        }
+        let (line, other) = (&device.line, *first.entry(&device.line).or_insert(name));
+        if other != name {
+            warnings
+                .push(format!("devices {other} and {name} have the same line, {line}: only one can work"));
         }
     }
     warnings
@@ -311,10 +301,8 @@ impl Section<'_> {
                 let channel = format!("{}:{}", pwm.chip, pwm.channel);
                 let line = self.get("line", line_of_pin)?;
                 let is_active_low = self.get("active-low", switch)?.unwrap_or_default();
-                Ok(Device {
-                    is_active_low,
-                    ..self.output(&line.unwrap_or(channel), devices::Kind::Pwm(pwm))?
-                })
+                let device = self.output(&line.unwrap_or(channel), devices::Kind::Pwm(pwm))?;
+                Ok(Device { is_active_low, ..device })
             }
             "command" => {
                 let program = self.program("command")?;
@@ -343,8 +331,7 @@ impl Section<'_> {
         let line = self.get("line", line_of_pin)?.unwrap_or_default();
         let debounce = self.time("debounce")?.unwrap_or_default();
         let device = if is_output {
-            let drive = self.word("drive", &DRIVES)?.unwrap_or_default();
-            Device { rules: self.rules()?, ..Device::plain(&line, devices::Kind::Output(drive)) }
+            self.output(&line, devices::Kind::Output(self.word("drive", &DRIVES)?.unwrap_or_default()))?
         } else {
             Device::plain(&line, devices::Kind::Input(debounce))
         };

@@ -31,13 +31,12 @@ pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, Strin
         new.iter().find(is_key).is_some_and(|entry| entry.text == value) && others(new) == others(entries)
     });
     if is_right {
-        Ok(changed)
-    } else {
-        Err(format!(
-            "line {}: `{key}` cannot be changed here without changing other settings: write it as one line",
-            place.map_or(lines.len(), |place| place + 1)
-        ))
+        return Ok(changed);
     }
+    let line = place.map_or(lines.len(), |place| place + 1);
+    Err(format!(
+        "line {line}: `{key}` cannot be changed here without changing other settings: write it as one line"
+    ))
 }
 
 /// `#discovery = ..`

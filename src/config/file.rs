@@ -105,13 +105,10 @@ pub(super) fn hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Strin
 /// In the order of the file. The error is a sentence that begins with the line.
 pub(super) fn entries(file: &[u8]) -> Result<Vec<Entry>, String> {
     let file = input::text(file)?;
-    let entries = match read(&file) {
-        Ok(entries) => entries,
-        Err(_) => {
-            let lines = yaml::plain(&file);
-            read(&lines.iter().map(|line| quoted(line)).collect::<Vec<_>>().join("\n"))?
-        }
-    };
+    let entries = read(&file).or_else(|_| {
+        let lines = yaml::plain(&file);
+        read(&lines.iter().map(|line| quoted(line)).collect::<Vec<_>>().join("\n"))
+    })?;
     // TOML refuses a key that is given twice, but not in different letter cases.
     let mut lines = BTreeMap::new();
     for Entry { table, key, line, .. } in &entries {
@@ -248,10 +245,9 @@ fn pairs_text(pairs: &DeTable<'_>) -> Result<String, String> {
     let pair = |(key, value): (&Spanned<DeString<'_>>, &Spanned<DeValue<'_>>)| {
         let text = text(value.get_ref())?;
         if text.contains(',') {
-            Err(format!("{} has a comma in its value", key.get_ref()))
-        } else {
-            Ok(format!("{}={text}", key.get_ref()))
+            return Err(format!("{} has a comma in its value", key.get_ref()));
         }
+        Ok(format!("{}={text}", key.get_ref()))
     };
     Ok(pairs.iter().map(pair).collect::<Result<Vec<_>, _>>()?.join(","))
 }

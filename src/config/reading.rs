@@ -118,8 +118,17 @@ impl Reading<'_> {
 
     /// The path of a file. `None`: none is named.
     pub(super) fn file(&mut self, key: &'static str) -> Result<Option<PathBuf>, String> {
-        let text = self.text(key);
-        if text.is_empty() { Ok(None) } else { self.path(key, &text).map(Some) }
+        let surroundings = self.surroundings;
+        self.optional(key, |text| surroundings.path(text))
+    }
+
+    /// Parses a setting that may be empty.
+    pub(super) fn optional<T>(
+        &mut self,
+        key: &'static str,
+        read: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, String> {
+        if self.text(key).is_empty() { Ok(None) } else { self.parse(key, read).map(Some) }
     }
 
     /// URLs or hosts; empty items are ignored.

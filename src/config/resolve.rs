@@ -94,7 +94,7 @@ pub(super) fn settings(written: &Written, surroundings: &Surroundings) -> Result
     let listen_metrics = listen_metrics(reading)?;
     let advertise_client_urls = advertise_client_urls(reading, client_urls)?;
     let joins_existing = reading.word("initial-cluster-state", &[("new", false), ("existing", true)])?;
-    let replaces = replaces(reading)?;
+    let replaces = reading.optional("replace", checked_name)?;
     let (autopilot, learners_max, is_autopilot_from_the_first) = autopilot(reading)?;
     let settings = Settings {
         listen_client,
@@ -181,7 +181,7 @@ fn name(reading: &mut Reading<'_>) -> Result<(String, bool), String> {
     let name = reading.text("name");
     if !reading.is_given("name") {
         let host = reading.surroundings.hostname.split('.').next().unwrap_or_default();
-        let is_usable = !host.is_empty() && !host.chars().any(|c| ",=/".contains(c) || c.is_control());
+        let is_usable = !host.is_empty() && checked_name(host).is_ok();
         let (name, how) = if is_usable && !reading.is_given("initial-cluster") {
             (host, "the host's name")
         } else {
@@ -193,21 +193,15 @@ fn name(reading: &mut Reading<'_>) -> Result<(String, bool), String> {
     if name.is_empty() {
         return Err(reading.error("name", "a member needs a name"));
     }
-    check_name(reading, "name", &name).map(|()| (name, false))
+    Ok((reading.parse("name", checked_name)?, false))
 }
 
 /// The name is part of --initial-cluster and of the data directory's name.
-fn check_name(reading: &Reading<'_>, key: &str, name: &str) -> Result<(), String> {
+fn checked_name(name: &str) -> Result<String, String> {
     match name.chars().find(|c| ",=/".contains(*c) || c.is_control()) {
-        Some(c) => Err(reading.error(key, format!("{name:?} has a {c:?} in it"))),
-        None => Ok(()),
+        Some(c) => Err(format!("{name:?} has a {c:?} in it")),
+        None => Ok(name.to_owned()),
     }
-}
-
-fn replaces(reading: &mut Reading<'_>) -> Result<Option<String>, String> {
-    let name = Some(reading.text("replace")).filter(|name| !name.is_empty());
-    name.iter().try_for_each(|name| check_name(reading, "replace", name))?;
-    Ok(name)
 }
 
 fn discovery(reading: &mut Reading<'_>) -> Result<Option<JoinUrl>, String> {
@@ -215,11 +209,8 @@ fn discovery(reading: &mut Reading<'_>) -> Result<Option<JoinUrl>, String> {
     if text.is_empty() {
         return Ok(None);
     }
-    let text = if JoinUrl::is_meant(&text) {
-        input::plain_url(&text)
-    } else {
-        input::plain_url(&discovery_file(reading, &text)?.unwrap_or(text))
-    };
+    let from_file = if JoinUrl::is_meant(&text) { None } else { discovery_file(reading, &text)? };
+    let text = input::plain_url(&from_file.unwrap_or(text));
     // Reports must not show the secret.
     reading.note("discovery", text.split('#').next().unwrap_or_default());
     JoinUrl::parse(&text).map(Some).map_err(|error| reading.error("discovery", error))
@@ -343,12 +334,10 @@ fn addresses(reading: &Reading<'_>, key: &str, urls: &[Url]) -> Result<Vec<Socke
 fn listen_metrics(reading: &mut Reading<'_>) -> Result<Vec<SocketAddr>, String> {
     const KEY: &str = "listen-metrics-urls";
     let urls = reading.urls(KEY)?;
-    match urls.iter().find(|url| url.is_tls) {
-        Some(url) => {
-            Err(reading.error(KEY, format!("these addresses serve plain HTTP alone: use http: {url}")))
-        }
-        None => addresses(reading, KEY, &urls),
+    if let Some(url) = urls.iter().find(|url| url.is_tls) {
+        return Err(reading.error(KEY, format!("these addresses serve plain HTTP alone: use http: {url}")));
     }
+    addresses(reading, KEY, &urls)
 }
 
 /// etcd refuses to listen on other addresses without --advertise-client-urls. Solder publishes the listen addresses.

@@ -52,17 +52,12 @@ pub(super) fn settings(reading: &mut Reading<'_>, joins: bool) -> Result<Setting
 }
 
 pub(super) fn on_alert(reading: &mut Reading<'_>) -> Result<Option<Program>, String> {
-    let text = Some(reading.text("on-alert")).filter(|text| !text.is_empty());
-    text.map(|text| Program::parse(&text, alert::TIME_LIMIT))
-        .transpose()
-        .map_err(|error| reading.error("on-alert", error))
+    reading.optional("on-alert", |text| Program::parse(text, alert::TIME_LIMIT))
 }
 
 /// Where programs run. `None`: as children of this process.
 pub(super) fn command_socket(reading: &mut Reading<'_>) -> Result<Option<PathBuf>, String> {
-    let path = Some(reading.text("command-socket")).filter(|path| !path.is_empty());
-    let path = path.map(|path| input::path(path, None)).transpose();
-    path.map_err(|error| reading.error("command-socket", error))
+    reading.optional("command-socket", |path| input::path(path, None))
 }
 
 /// `127.0.0.1:8600`, `localhost`, `8600`
