@@ -36,10 +36,8 @@ const SETTLE: Duration = Duration::from_secs(1);
 /// Identifies this machine, and the data directory on it.
 pub(super) fn hardware_id(data_dir: &Path) -> String {
     let path = data_dir.canonicalize().unwrap_or_default();
-    format!(
-        "{:08x}",
-        crc32fast::hash(&[&Hardware::here().mark(0)[..], path.as_os_str().as_encoded_bytes()].concat())
-    )
+    let origin = [&Hardware::here().mark(0)[..], path.as_os_str().as_encoded_bytes()].concat();
+    format!("{:08x}", crc32fast::hash(&origin))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -49,11 +49,8 @@ impl Shape {
                     classes::of_sensor(&state.class, &state.unit, &state.line, state.counter);
                 (class, Some(state_class))
             }
-            kind => (
-                classes::classes(kind == Kind::Output, false)
-                    .find(|class| *class == state.class && !state.momentary),
-                None,
-            ),
+            _ if state.momentary => (None, None),
+            kind => (classes::classes(kind == Kind::Output, false).find(|class| *class == state.class), None),
         };
         let (unit, class) = (state.unit.clone(), class.map(str::to_owned));
         Shape { kind: state.kind, dims, is_momentary: state.momentary, unit, name, room, class, state_class }
@@ -62,10 +59,9 @@ impl Shape {
     fn platform(&self) -> &'static str {
         match self.kind {
             Kind::Output if self.is_momentary => "button",
-            Kind::Output => ["light", "fan"]
-                .into_iter()
-                .find(|class| self.class.as_deref() == Some(class))
-                .unwrap_or("switch"),
+            Kind::Output if self.class.as_deref() == Some("light") => "light",
+            Kind::Output if self.class.as_deref() == Some("fan") => "fan",
+            Kind::Output => "switch",
             Kind::Input => "binary_sensor",
             Kind::Sensor => "sensor",
         }

@@ -80,9 +80,7 @@ pub(super) async fn stand_by(
             known = reply.board;
         }
         let is_gone = |received: Received| (received.text == OFFLINE.as_bytes()).then_some(());
-        is_online = session
-            .find(Instant::now() + if is_cut_off { RECHECK_INTERVAL } else { QUERY_INTERVAL }, is_gone)
-            .await?
-            .is_none();
+        let interval = if is_cut_off { RECHECK_INTERVAL } else { QUERY_INTERVAL };
+        is_online = session.find(Instant::now() + interval, is_gone).await?.is_none();
     }
 }

@@ -55,10 +55,8 @@ impl Identifiers {
             let wanted = format!("{}{suffix}", plain(&entity.device.name));
             let key = free(&wanted, &format!("{}{suffix}", entity.device), |key| {
                 let whole = format!("{board}-{key}");
-                self.taken
-                    .range((whole.clone(), String::new())..)
-                    .next()
-                    .is_some_and(|(taken, _)| *taken == whole)
+                let next = self.taken.range((whole.clone(), String::new())..).next();
+                next.is_some_and(|(taken, _)| *taken == whole)
             });
             self.keep(entity, &key, platform);
         }

@@ -34,7 +34,9 @@ use smol::LocalExecutor;
 
 pub use self::classes::{classes, units_of};
 use self::publisher::Publisher;
-use crate::{devices::View, http::decode_path, logging::Reminder, rpc::conditions::MQTT_NOT_RUNNING};
+use crate::{
+    devices::View, http::decode_path, logging::Reminder, rpc::conditions::MQTT_NOT_RUNNING, types::Backoff,
+};
 
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -78,38 +80,26 @@ fn decode(text: &str) -> Option<String> {
 pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc<LocalExecutor<'static>>) {
     let cluster = view.cluster().clone();
     let mut publisher = Publisher::new(view, broker.clone(), claim::hardware_id(&data_dir), executor);
-    let mut trouble = Trouble::new();
+    // Pauses and log intervals grow, because a broker may be offline for weeks.
+    let no_failures = || (Instant::now(), Reminder::after(Duration::ZERO), Backoff::new(RETRY, RETRY_MAX));
+    let (mut since, mut reminder, mut backoff) = no_failures();
     loop {
         let begin = Instant::now();
         let ended = publisher.serve().await;
+        // Only a lasting connection resets them: some brokers accept every connection and close it soon.
         if begin.elapsed() > RETRY_MAX {
-            trouble = Trouble::new();
+            (since, reminder, backoff) = no_failures();
         }
         let Err(error) = ended else { continue };
         let details = format!("devices are not published at {broker:?} now: {error}");
         let condition = MQTT_NOT_RUNNING
             .with(details, "check that the broker is running, and this board's `mqtt` setting");
-        if trouble.reminder.is_due(error, trouble.since.elapsed()) {
+        if reminder.is_due(error, since.elapsed()) {
             log::warn!("{condition}");
         }
         cluster.report(condition);
         // Two boards that take over at the same moment must not do so again.
-        Timer::after(trouble.pause.mul_f64(0.75 + fastrand::f64() / 2.0)).await;
-        trouble.pause = (2 * trouble.pause).min(RETRY_MAX);
-    }
-}
-
-/// Ends with a connection that has lasted: some brokers accept each one, and close it soon.
-struct Trouble {
-    since: Instant,
-    pause: Duration,
-    /// A broker may be away for weeks.
-    reminder: Reminder<String>,
-}
-
-impl Trouble {
-    fn new() -> Trouble {
-        Trouble { since: Instant::now(), pause: RETRY, reminder: Reminder::after(Duration::ZERO) }
+        Timer::after(backoff.next_pause().mul_f64(0.75 + fastrand::f64() / 2.0)).await;
     }
 }
 

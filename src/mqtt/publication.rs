@@ -179,11 +179,7 @@ impl Publication {
         let available = if is_available { ONLINE } else { OFFLINE };
         let level = (state.kind == Kind::Output).then(|| state.level()).flatten();
         // Dimmed lamps are on.
-        let text = match level {
-            Some(level) if level.is_on() => "on",
-            Some(_) => "off",
-            None => &state.state,
-        };
+        let text = level.map_or(&*state.state, |level| if level.is_on() { "on" } else { "off" });
         let percent = level.map(|level| (f64::from(level.as_millionths()) / 10_000.0).to_string());
         let percent =
             if Shape::of(state).dims { percent.unwrap_or(UNKNOWN.to_owned()) } else { String::new() };
@@ -283,11 +279,8 @@ impl Publication {
     /// Removes what the broker keeps of boards and devices that are no more.
     fn remove_unknown(&mut self, house: &House) {
         let silent = silent(house);
-        let kept: Vec<(String, Topic)> = self
-            .retained
-            .keys()
-            .filter_map(|topic| Some((topic.clone(), self.ids.topics.read(topic)?)))
-            .collect();
+        let parse = |topic: &String| Some((topic.clone(), self.ids.topics.read(topic)?));
+        let kept: Vec<(String, Topic)> = self.retained.keys().filter_map(parse).collect();
         // Released builds do not publish this. A board that only such a build has published may belong to another cluster, because those
         // shared the topics.
         let ours: BTreeSet<&String> = kept
@@ -300,16 +293,11 @@ impl Publication {
         let may_remove = |board: &String| {
             !silent.contains(&**board) && (ours.contains(board) || self.boards.contains_key(board))
         };
-        let old_configs: Vec<String> = self
-            .configs
-            .iter()
-            .filter(|(topic, announced)| {
-                let is_current = self.boards.contains_key(&announced.board)
-                    && **topic == discovery::topic(&self.ids, &announced.board);
-                !is_current && may_remove(&announced.board)
-            })
-            .map(|(topic, _)| topic.clone())
-            .collect();
+        let is_old = |(topic, Announced { board, .. }): &(&String, &Announced)| {
+            let is_current = self.boards.contains_key(board) && **topic == discovery::topic(&self.ids, board);
+            !is_current && may_remove(board)
+        };
+        let old_configs = Vec::from_iter(self.configs.iter().filter(is_old).map(|(topic, _)| topic.clone()));
         let is_known = |topic: &Topic| match topic {
             Topic::Board(board) => self.boards.contains_key(board),
             Topic::Device(name, part) => {

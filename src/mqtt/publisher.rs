@@ -21,7 +21,7 @@ use crate::{
     devices::{Follower, View},
     member::Cluster,
     rpc::conditions::MQTT_NOT_RUNNING,
-    signal::within,
+    signal::{returning, within},
 };
 
 /// How long a session waits for the majority before it takes this server for cut off.
@@ -143,10 +143,8 @@ impl Publisher {
         let logins = self.broker.logins();
         for _ in 0..logins.len().max(1) {
             let login = logins.get(self.login);
-            match within(CONNECT, Session::open(&self.broker, login, client, will))
-                .await
-                .ok_or("no answer in 10 s")?
-            {
+            let opening = Session::open(&self.broker, login, client, will);
+            match within(CONNECT, opening).await.ok_or("no answer in 10 s")? {
                 Err(error) if error == LOGIN_REFUSED => self.login = (self.login + 1) % logins.len().max(1),
                 opened => return opened,
             }
@@ -193,10 +191,7 @@ impl Publisher {
         loop {
             let changed = async { Ok(Event::Changed(self.follower.changed().await)) };
             let input = async { session.input().await.map(Event::Input) };
-            let majority = async {
-                majority.as_mut().await;
-                Ok(Event::Majority)
-            };
+            let majority = returning(majority.as_mut(), Ok(Event::Majority));
             match or(input, or(changed, majority)).await? {
                 Event::Changed(changed) => {
                     let house = self.follower.house();

@@ -24,7 +24,7 @@ use super::{
     publication::{Message, OFFLINE},
     wire::{self, Wire},
 };
-use crate::signal::{moment, within};
+use crate::signal::{moment, returning, within};
 
 /// A broker that says nothing for one and a half times as long is gone.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
@@ -238,10 +238,7 @@ impl Session {
 
     /// False: the time is over.
     async fn wait(&mut self, end: Instant) -> Result<bool, String> {
-        let late = async {
-            moment(Some(end)).await;
-            Ok(None)
-        };
+        let late = returning(moment(Some(end)), Ok(None));
         match or(async { self.input().await.map(Some) }, late).await? {
             Some(input) => self.take(input).await.map(|()| true),
             None => Ok(false),
@@ -353,15 +350,13 @@ impl Session {
 
     fn hear(&mut self, packet: &Packet) -> Result<(), String> {
         match packet {
-            Packet::V3_1_1Connack(answer) if answer.return_code().is_success() => self.is_accepted = true,
-            Packet::V3_1_1Connack(answer) => {
-                return Err(match answer.return_code() {
-                    ConnectReturnCode::BadUserNameOrPassword | ConnectReturnCode::NotAuthorized => {
-                        LOGIN_REFUSED.to_owned()
-                    }
-                    code => format!("the broker refuses this board: {code:?}"),
-                });
-            }
+            Packet::V3_1_1Connack(answer) => match answer.return_code() {
+                code if code.is_success() => self.is_accepted = true,
+                ConnectReturnCode::BadUserNameOrPassword | ConnectReturnCode::NotAuthorized => {
+                    return Err(LOGIN_REFUSED.to_owned());
+                }
+                code => return Err(format!("the broker refuses this board: {code:?}")),
+            },
             Packet::V3_1_1Suback(answer) if answer.return_codes().contains(&SubackReturnCode::Failure) => {
                 log::warn!(
                     "the broker does not let the user in `mqtt` read all topics of Solder: commands may be lost, and devices that were \

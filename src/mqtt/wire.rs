@@ -39,10 +39,8 @@ pub(super) async fn secure(socket: Async<TcpStream>, broker: &Broker) -> Result<
     let name = ServerName::try_from(broker.host.clone()).map_err(|_| {
         format!("{:?} cannot be in a certificate: write a host name or an address", broker.host)
     })?;
-    match TlsConnector::from(Arc::new(config)).connect(name, socket).await {
-        Ok(stream) => Ok(Box::new(stream)),
-        Err(error) => Err(explain(&error, broker)),
-    }
+    let connected = TlsConnector::from(Arc::new(config)).connect(name, socket).await;
+    Ok(Box::new(connected.map_err(|error| explain(&error, broker))?))
 }
 
 fn config(tls: &Tls) -> Result<ClientConfig, String> {
@@ -68,6 +66,7 @@ pub(super) fn told(error: &io::Error) -> String {
 }
 
 fn explain(error: &io::Error, broker: &Broker) -> String {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     match tls_error(error) {
         Some(Error::InvalidCertificate(error)) => distrust(error, broker),
         Some(Error::InvalidMessage(_)) => {
@@ -78,11 +77,7 @@ fn explain(error: &io::Error, broker: &Broker) -> String {
             | Error::AlertReceived(AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure),
         ) => TOO_OLD.to_owned(),
         // What Mosquitto does at a port without TLS.
-        None if matches!(
-            error.kind(),
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
-        ) =>
-        {
+        None if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) => {
             format!(
                 "the broker has ended the TLS handshake: check whether port {} is for TLS; brokers usually have it at 8883",
                 broker.port
