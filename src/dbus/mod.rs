@@ -64,6 +64,13 @@ pub struct Method<'a> {
     pub name: &'a str,
 }
 
+impl<'a> Method<'a> {
+    /// The standard method that reads a property of the object at `path`.
+    pub fn get_property(service: &'a str, path: &'a str) -> Method<'a> {
+        Method { service, path, interface: "org.freedesktop.DBus.Properties", name: "Get" }
+    }
+}
+
 /// A message from the bus.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Message {
@@ -186,15 +193,11 @@ impl Bus {
                 self.received.drain(..length);
                 return Ok(message);
             }
-            match self.socket.read(&mut bytes).await? {
-                0 => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::UnexpectedEof,
-                        "the bus closed the connection",
-                    ));
-                }
-                count => self.received.extend_from_slice(&bytes[..count]),
+            let count = self.socket.read(&mut bytes).await?;
+            if count == 0 {
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the bus closed the connection"));
             }
+            self.received.extend_from_slice(&bytes[..count]);
         }
     }
 }
@@ -212,10 +215,8 @@ fn of_bus(name: &str) -> Method<'_> {
 /// The first path in `unix:path=/run/dbus/system_bus_socket,guid=..;tcp:..`.
 fn path_of(address: &str) -> Option<String> {
     let options = address.split(';').filter_map(|address| address.strip_prefix("unix:"));
-    options
-        .flat_map(|options| options.split(','))
-        .find_map(|option| option.strip_prefix("path="))
-        .map(Into::into)
+    let mut options = options.flat_map(|options| options.split(','));
+    options.find_map(|option| option.strip_prefix("path=")).map(Into::into)
 }
 
 fn invalid(what: &str) -> io::Error {
@@ -326,11 +327,8 @@ fn decode(received: &[u8]) -> io::Result<Option<(Message, usize)>> {
         return Err(invalid("a message is too long"));
     }
     let Some(whole) = received.get(..begins + body) else { return Ok(None) };
-    let mut reader = Reader {
-        bytes: &whole[..HEADER_BYTES + fields],
-        at: HEADER_BYTES,
-        is_big_endian: message.is_big_endian,
-    };
+    let header = &whole[..HEADER_BYTES + fields];
+    let mut reader = Reader { bytes: header, at: HEADER_BYTES, is_big_endian: message.is_big_endian };
     while reader.at < reader.bytes.len() {
         reader.align(8);
         let code = reader.u8()?;

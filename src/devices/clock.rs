@@ -120,8 +120,8 @@ fn is_confirmed(root: &Path) -> bool {
 /// Asks the kernel, which chrony and ntpd inform too. The packaged unit forbids that call, so systemd-timedated makes it instead.
 async fn is_synchronized() -> bool {
     let ask_systemd = async {
-        let (service, interface) = ("org.freedesktop.timedate1", "org.freedesktop.DBus.Properties");
-        let method = Method { service, path: "/org/freedesktop/timedate1", interface, name: "Get" };
+        let service = "org.freedesktop.timedate1";
+        let method = Method::get_property(service, "/org/freedesktop/timedate1");
         let body = Body::default().text(service).text("NTPSynchronized");
         let mut bus = Bus::open().await.ok()?;
         bus.start(service).await.ok()?;

@@ -124,16 +124,8 @@ pub enum Drive {
 impl Device {
     /// A line without settings of its own.
     pub fn plain(line: &str, kind: Kind) -> Device {
-        let (bias, rules) = (Bias::AsIs, Rules::default());
-        Device {
-            line: line.to_owned(),
-            is_active_low: false,
-            bias,
-            rules,
-            kind,
-            counter: None,
-            class: String::new(),
-        }
+        let (line, bias, rules) = (line.to_owned(), Bias::AsIs, Rules::default());
+        Device { line, is_active_low: false, bias, rules, kind, counter: None, class: String::new() }
     }
 
     /// A free line as an input with this bias, or else as an output.
@@ -157,10 +149,8 @@ impl Device {
                     Source::File(_) => (false, FILE_TIME_LIMIT),
                     Source::Program(program) => (true, program.time_limit),
                 };
-                (
-                    Role::Sensor(SensorSpec { unit, interval, time_limit, change, retries, is_program }),
-                    Levels::Unknown,
-                )
+                let spec = SensorSpec { unit, interval, time_limit, change, retries, is_program };
+                (Role::Sensor(spec), Levels::Unknown)
             }
         };
         Spec { line: self.line.clone(), role, levels, class: self.class.clone() }

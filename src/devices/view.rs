@@ -22,7 +22,7 @@ use super::{handle::Handle, past::Past};
 use crate::{
     device::{Changed, DEVICES, House, Report},
     member::{Cluster, changes_in},
-    signal::{Signal, within},
+    signal::{Signal, returning, within},
     store::RevRecord,
     types::{Error, KeyRange, LeaseId},
 };
@@ -175,10 +175,7 @@ impl View {
                 }
             };
             let cluster_changed = or(cluster.until_current(!is_current), cluster.members_change(&members));
-            let other = async {
-                or(own_changed, or(cluster_changed, wake.raised())).await;
-                None
-            };
+            let other = returning(or(own_changed, or(cluster_changed, wake.raised())), None);
             let message = or(async { Some(stream.next().await) }, other).await.transpose()?;
             let reports = if message.is_none() { self.own_reports().await } else { BTreeMap::new() };
             let mut borrowed = house.borrow_mut();

@@ -34,7 +34,7 @@ use crate::{
     member::{Cluster, address_outward, networks},
     programs::Place,
     rpc::conditions::SERVICES_MISSING,
-    signal::{Job, moment},
+    signal::{Job, moment, returning},
 };
 
 /// More would take a small board's memory, and its clients' timeout.
@@ -123,10 +123,9 @@ impl Agent {
         if matches!(service.check, Check::Off | Check::Heartbeat) {
             health.seen(next, Ok(()));
         }
-        self.all.insert(
-            name,
-            Served { service, health, next, checking: None, has_passed: false, since: String::new() },
-        );
+        let served =
+            Served { service, health, next, checking: None, has_passed: false, since: String::new() };
+        self.all.insert(name, served);
     }
 
     fn add_kept(&mut self) {
@@ -185,15 +184,9 @@ impl Agent {
         let publish = self.publisher.due(&self.values).filter(|_| self.has_leader);
         let due = due.into_iter().chain(publish).min();
         let publisher = &mut self.publisher;
-        let due = async {
-            or(publisher.done(), moment(due)).await;
-            Event::Due
-        };
+        let due = returning(or(publisher.done(), moment(due)), Event::Due);
         let (cluster, had) = (&self.cluster, self.has_leader);
-        let majority = async {
-            cluster.leader_change(had).await;
-            Event::Majority
-        };
+        let majority = returning(cluster.leader_change(had), Event::Majority);
         let all = &mut self.all;
         let checked = poll_fn(|context| {
             for (name, served) in all.iter_mut() {
@@ -254,12 +247,8 @@ impl Agent {
                 State::Healthy => String::new(),
                 State::Failing(error) => error.clone(),
             };
-            let mut instance = Instance {
-                healthy: error.is_empty(),
-                error,
-                since: since.clone(),
-                ..service.instance.clone()
-            };
+            let healthy = error.is_empty();
+            let mut instance = Instance { healthy, error, since: since.clone(), ..service.instance.clone() };
             if instance.addresses.is_empty() {
                 instance.addresses = self.addresses();
                 // A service elsewhere is not found by this board's address.
@@ -267,10 +256,8 @@ impl Agent {
                     names.insert(name.clone());
                 }
             }
-            values.insert(
-                registration,
-                instance.place().map(|place| place.to_string()).unwrap_or_default().into_bytes(),
-            );
+            let place = instance.place().map(|place| place.to_string()).unwrap_or_default();
+            values.insert(registration, place.into_bytes());
             values.insert(name.clone(), instance.write());
         }
         self.values = values;

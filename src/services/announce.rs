@@ -50,25 +50,22 @@ async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
         let mut has_conflict = false;
         let unchecked: Vec<String> = wanted.names.difference(&free).cloned().collect();
         for (name, owner) in owners(cluster, &unchecked).await {
-            match owner {
-                None => {
-                    taken.remove(name);
-                    free.insert(name.clone());
-                }
-                Some(owner) => {
-                    has_conflict = true;
-                    if taken.insert(name.clone(), owner.clone()).as_ref() == Some(&owner) {
-                        continue;
-                    }
-                    if *name == label(&cluster.name()) {
-                        log::info!("{name}.local leads to this board in any case");
-                    } else {
-                        log::warn!(
-                            "{name}.local is not published for the service {name}: {owner} has this name already. Boards still find \
+            let Some(owner) = owner else {
+                taken.remove(name);
+                free.insert(name.clone());
+                continue;
+            };
+            has_conflict = true;
+            if taken.insert(name.clone(), owner.clone()).as_ref() == Some(&owner) {
+                continue;
+            }
+            if *name == label(&cluster.name()) {
+                log::info!("{name}.local leads to this board in any case");
+            } else {
+                log::warn!(
+                    "{name}.local is not published for the service {name}: {owner} has this name already. Boards still find \
                              the service as {name}.solder.internal"
-                        );
-                    }
-                }
+                );
             }
         }
         published.set(names_of(&free), wanted.networks);
@@ -100,13 +97,8 @@ async fn owner(cluster: &Cluster, name: &str) -> Option<String> {
     }
     let range = KeyRange::prefix(format!("{SERVICES}{name}/").as_bytes());
     let rows = cluster.read_here(range).await.map_or(Vec::new(), |(rows, _)| rows);
-    let known: Vec<_> = rows
-        .iter()
-        .filter_map(|row| Instance::parse(&row.value))
-        .flat_map(|instance| instance.addresses)
-        .collect();
-    found
-        .into_iter()
-        .find(|address| !is_own_address(*address) && !known.contains(address))
-        .map(|address| address.to_string())
+    let instances = rows.iter().filter_map(|row| Instance::parse(&row.value));
+    let known: Vec<_> = instances.flat_map(|instance| instance.addresses).collect();
+    let foreign = found.iter().find(|address| !is_own_address(**address) && !known.contains(address));
+    foreign.map(ToString::to_string)
 }

@@ -136,12 +136,8 @@ impl Catalogue {
 
     /// The instances that members have registered, as they are shown once their keys have expired.
     pub async fn registered(&self, prefix: &[u8]) -> Result<Vec<(String, String, Instance)>, Error> {
-        let service = prefix
-            .get(SERVICES.len()..)
-            .unwrap_or_default()
-            .split(|byte| *byte == b'/')
-            .next()
-            .unwrap_or_default();
+        let path = prefix.get(SERVICES.len()..).unwrap_or_default();
+        let service = path.split(|byte| *byte == b'/').next().unwrap_or_default();
         let rows =
             self.cluster.read_hidden(KeyRange::prefix(&[REGISTERED.as_bytes(), service].concat())).await?;
         let boards = self.cluster.named_members();

@@ -111,12 +111,10 @@ async fn places(endpoint: &Endpoint, service: &Service) -> Result<Vec<SocketAddr
 }
 
 /// The service is on this board, or named by its settings, so its certificate says nothing more.
-async fn page(endpoint: Endpoint, path: &str, limit: Duration) -> Result<(), String> {
-    let endpoint = if endpoint.is_tls() {
-        endpoint.secured(&Arc::new(Security::new(&Trust::Any, None, None)?))
-    } else {
-        endpoint
-    };
+async fn page(mut endpoint: Endpoint, path: &str, limit: Duration) -> Result<(), String> {
+    if endpoint.is_tls() {
+        endpoint = endpoint.secured(&Arc::new(Security::new(&Trust::Any, None, None)?));
+    }
     match ask_status(&endpoint, path, limit).await {
         Ok(200..400) => Ok(()),
         Ok(status) => Err(format!("{endpoint}{path} answers with status {status}")),
@@ -140,12 +138,7 @@ async fn unit_state(unit: &str) -> Result<String, String> {
             }
             answer => answer?.body().text()?,
         };
-        let get = Method {
-            service: SYSTEMD,
-            path: &path,
-            interface: "org.freedesktop.DBus.Properties",
-            name: "Get",
-        };
+        let get = Method::get_property(SYSTEMD, &path);
         let property = Body::default().text("org.freedesktop.systemd1.Unit").text("ActiveState");
         Ok::<_, dbus::Error>(bus.call(get, property).await?.body().any_text()?)
     };

@@ -9,10 +9,11 @@ use futures_lite::future::or;
 
 use super::names::{REGISTERED, key};
 use crate::{
+    device::txn,
     member::{Cluster, LeaseNews, OwnLease},
     rpc::conditions::SERVICES_NOT_RUNNING,
     signal::{Job, finished},
-    types::{DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled},
+    types::{Error, KeyRange, LeaseId, TxnOp, scaled},
 };
 
 /// Services of a board that has gone disappear after this time. A Wi-Fi that stumbles is back earlier.
@@ -181,19 +182,16 @@ impl Publisher {
         self.failures = self.failures.saturating_add(1);
         if self.failures > FAILURES_QUIET {
             let details = format!("this board cannot publish its services: {error}");
-            self.cluster.report(
-                SERVICES_NOT_RUNNING
-                    .with(details, "make the cluster accept writes again. Solder keeps retrying"),
-            );
+            let fix = "make the cluster accept writes again. Solder keeps retrying";
+            self.cluster.report(SERVICES_NOT_RUNNING.with(details, fix));
         }
     }
 
     /// A client may have deleted or changed keys by mistake. They are written again.
     async fn look_for_deleted(&mut self) {
         let board = self.cluster.name();
-        for service in
-            self.published.keys().filter(|name| !name.starts_with(REGISTRATION)).cloned().collect::<Vec<_>>()
-        {
+        let services = self.published.keys().filter(|name| !name.starts_with(REGISTRATION));
+        for service in Vec::from_iter(services.cloned()) {
             let Ok((rows, _)) = self.cluster.read_here(KeyRange::single(key(&service, &board))).await else {
                 return;
             };
@@ -215,7 +213,7 @@ fn operation(cluster: &Cluster, name: &str, value: Option<&[u8]>, lease: LeaseId
         None => (key(name, &cluster.name()), lease),
     };
     match value {
-        Some(value) => TxnOp::Put(PutRequest { key, value: value.into(), lease, ..PutRequest::default() }),
-        None => TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false }),
+        Some(value) => txn::put(key, value, lease),
+        None => txn::delete(KeyRange::single(key)),
     }
 }

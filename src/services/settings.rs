@@ -217,11 +217,8 @@ impl Check {
             return Err(format!("{path:?} is no path of a URL: write blanks and other letters as in %20"));
         }
         let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
-        let port = match (has_port, scheme.eq_ignore_ascii_case("https")) {
-            (true, _) => String::new(),
-            (false, true) => ":443".to_owned(),
-            (false, false) => ":80".to_owned(),
-        };
+        let default_port = if scheme.eq_ignore_ascii_case("https") { ":443" } else { ":80" };
+        let port = if has_port { "" } else { default_port };
         let endpoint: Endpoint = format!("{scheme}://{authority}{port}").parse()?;
         if own_port == 0 && authority.ends_with(":0") {
             return Err(NO_PORT.to_owned());

@@ -93,11 +93,8 @@ fn channels(sys: &Path) -> Vec<Channel> {
             let is_processor = move |folder: &PathBuf| {
                 PROCESSORS.iter().any(|start| text(&folder.join(name)).starts_with(start))
             };
-            entries(&sys.join(class))
-                .into_iter()
-                .map(|(_, folder)| folder)
-                .filter(is_processor)
-                .map(move |folder| folder.join(file))
+            let folders = entries(&sys.join(class)).into_iter().map(|(_, folder)| folder);
+            folders.filter(is_processor).map(move |folder| folder.join(file))
         });
     all.extend(processors.find(|file| file.exists()).map(|file| thermometer("cpu/temperature", file)));
     for (subsystem, (folder, prefix)) in SUBSYSTEMS.into_iter().enumerate() {
@@ -111,11 +108,8 @@ fn channels(sys: &Path) -> Vec<Channel> {
 fn channels_of_chip(folder: &Path, subsystem: usize, prefix: &str) -> Vec<Channel> {
     let (name, files) = (text(&folder.join("name")), entries(folder));
     // An IIO device is a child of its chip. An hwmon device links to it.
-    let parent = folder
-        .join("device")
-        .canonicalize()
-        .or_else(|_| folder.join("..").canonicalize())
-        .unwrap_or_default();
+    let device = folder.join("device").canonicalize();
+    let parent = device.or_else(|_| folder.join("..").canonicalize()).unwrap_or_default();
     let parent = parent.file_name().unwrap_or_default().to_string_lossy();
     let (chip, address) = name.split_once('@').unwrap_or((&name, &parent));
     let mut channels = Vec::new();
@@ -142,12 +136,8 @@ fn channels_of_chip(folder: &Path, subsystem: usize, prefix: &str) -> Vec<Channe
             let names = [chip.to_owned(), format!("{chip}@{address}")].into_iter();
             let names =
                 names.flat_map(|chip| [format!("{chip}/{quantity}"), format!("{chip}/{quantity}{number}")]);
-            channels.push(Channel {
-                names: names.collect(),
-                file: path.clone(),
-                offset,
-                scale: scale * factor,
-            });
+            let scale = scale * factor;
+            channels.push(Channel { names: names.collect(), file: path.clone(), offset, scale });
         }
     }
     channels
@@ -157,7 +147,7 @@ fn is_numbered(text: &str, start: &str) -> bool {
     text.strip_prefix(start).is_some_and(|number| number.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-fn entries(folder: &Path) -> Vec<(String, PathBuf)> {
+pub(super) fn entries(folder: &Path) -> Vec<(String, PathBuf)> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut entries =
         Vec::from_iter(entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())));

@@ -132,12 +132,8 @@ impl Simulated {
                 pin.bias = device.bias;
             }
         });
-        Ok(Taken {
-            chip: self.clone(),
-            line,
-            is_active_low: device.is_active_low,
-            edges: chip.lines[line].edges,
-        })
+        let edges = chip.lines[line].edges;
+        Ok(Taken { chip: self.clone(), line, is_active_low: device.is_active_low, edges })
     }
 
     pub(super) fn output(&self, name: &str, device: &Device, level: Level) -> Result<Taken, String> {

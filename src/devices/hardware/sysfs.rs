@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use super::OutputLine;
+use super::{OutputLine, named::entries};
 use crate::{device::Level, devices::settings::Pwm};
 
 /// An LED of `/sys/class/leds`.
@@ -141,9 +141,7 @@ pub(super) fn has_channel(sys: &Path, pwm: &Pwm) -> Result<(), String> {
 }
 
 fn names(folder: &Path) -> String {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut names = Vec::from_iter(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()));
-    names.sort_unstable();
+    let names = Vec::from_iter(entries(folder).into_iter().map(|(name, _)| name));
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 

@@ -61,11 +61,8 @@ struct Shared {
 impl Past {
     /// `folder`: the data directory.
     pub fn new(folder: &Path) -> Past {
-        Past(Rc::new(Shared {
-            folder: folder.join(FOLDER),
-            begun: Instant::now(),
-            series: RefCell::default(),
-        }))
+        let folder = folder.join(FOLDER);
+        Past(Rc::new(Shared { folder, begun: Instant::now(), series: RefCell::default() }))
     }
 
     /// Follows the devices of this board until the agent has ended.
