@@ -29,9 +29,7 @@ impl Remembered {
     fn sum(&self, user: &str, password: &str) -> [u8; 32] {
         // The length keeps "a", "bc" and "ab", "c" apart.
         let text = [&(user.len() as u64).to_le_bytes(), user.as_bytes(), password.as_bytes()].concat();
-        let mut sum = [0; 32];
-        sum.copy_from_slice(hmac::sign(&self.key, &text).as_ref());
-        sum
+        hmac::sign(&self.key, &text).as_ref().try_into().expect("HMAC-SHA256 has 32 bytes")
     }
 
     /// Was the password right under this very auth revision?

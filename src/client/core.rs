@@ -83,12 +83,8 @@ impl State {
 impl Client {
     pub fn new(options: Options) -> Client {
         assert!(!options.endpoints.is_empty(), "a client without endpoints");
-        Client {
-            options,
-            wants_leader: false,
-            is_bulk: false,
-            state: RefCell::new(State { current: 0, moves: 0, idle: None }),
-        }
+        let state = RefCell::new(State { current: 0, moves: 0, idle: None });
+        Client { options, wants_leader: false, is_bulk: false, state }
     }
 
     /// A client with the same options whose calls fail at once if the asked member knows no leader.
@@ -174,16 +170,9 @@ impl Client {
             let moves = self.moves();
             let (begun, received) = (Instant::now(), Cell::new(0));
             let late = async {
-                let extra = || {
-                    if self.is_bulk {
-                        (request.body.len() + received.get()) as u64 / BULK_BYTES_PER_SECOND
-                    } else {
-                        0
-                    }
-                };
-                while let Some(rest) =
-                    time.saturating_add(Duration::from_secs(extra())).checked_sub(begun.elapsed())
-                {
+                let bulk_bytes = || if self.is_bulk { request.body.len() + received.get() } else { 0 };
+                let extra = || Duration::from_secs(bulk_bytes() as u64 / BULK_BYTES_PER_SECOND);
+                while let Some(rest) = time.saturating_add(extra()).checked_sub(begun.elapsed()) {
                     Timer::after(rest).await;
                 }
                 Err(ClientError::DeadlineExceeded)

@@ -120,14 +120,8 @@ impl FromStr for Endpoint {
         if host.bytes().all(|byte| byte.is_ascii_digit()) || !host.chars().all(plain) {
             return Err(wrong());
         }
-        Ok(Endpoint {
-            given: given.into(),
-            host: host.into(),
-            port,
-            is_tls,
-            security: None,
-            places: Vec::new(),
-        })
+        let (given, host) = (given.to_owned(), host.to_owned());
+        Ok(Endpoint { given, host, port, is_tls, security: None, places: Vec::new() })
     }
 }
 

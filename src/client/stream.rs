@@ -78,10 +78,7 @@ impl Stream {
     }
 
     fn broken(&self, what: &str) -> ClientError {
-        ClientError::Broken {
-            endpoint: self.connection.endpoint.to_string(),
-            what: what.to_string(),
-            unknown: false,
-        }
+        let endpoint = self.connection.endpoint.to_string();
+        ClientError::Broken { endpoint, what: what.to_string(), unknown: false }
     }
 }

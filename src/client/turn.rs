@@ -21,7 +21,7 @@ use crate::{
         LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
         ResponseOp, SortOrder, SortTarget, TxnRequest, WatchCreateRequest,
     },
-    signal::Signal,
+    signal::{Signal, returning},
     types::{Bytes, KeyRange},
 };
 
@@ -69,10 +69,7 @@ impl<'a> Turn<'a> {
         loop {
             // The rest of the time is for the holder to stop before another one begins.
             let last = keep_alive.ends().unwrap_or(self.asked) - self.ttl / 10;
-            let late = async {
-                Timer::at(last).await;
-                Ok(None)
-            };
+            let late = returning(Timer::at(last), Ok(None));
             match or(keep_alive.next(), late).await {
                 Ok(Some(_)) => {
                     let moves = self.client.moves();
@@ -119,12 +116,8 @@ impl<'a> Turn<'a> {
     /// Creates the key if it does not exist, and returns its create revision.
     async fn enter(&self) -> Result<i64, ClientError> {
         let key = self.key.clone();
-        let put = PutRequest {
-            key: key.clone(),
-            value: self.value.clone(),
-            lease: self.lease,
-            ..PutRequest::default()
-        };
+        let value = self.value.clone();
+        let put = PutRequest { key: key.clone(), value, lease: self.lease, ..PutRequest::default() };
         let is_absent = equal(&key, CompareTarget::Create, CompareOperand::CreateRevision(0));
         let get = RequestOp::Range(RangeRequest { key, ..RangeRequest::default() });
         let txn =

@@ -210,10 +210,8 @@ impl Seen {
         } else if now.revision < self.revision {
             format!("its revision went back from {} to {}", self.revision, now.revision)
         } else if let Some(sample @ (key, revision, _)) = &self.sample {
-            match client
-                .range(&RangeRequest { key: key.clone(), revision: *revision, ..RangeRequest::default() })
-                .await
-            {
+            let request = RangeRequest { key: key.clone(), revision: *revision, ..RangeRequest::default() };
+            match client.range(&request).await {
                 Ok(found) if found.kvs.first().map(sample_of).as_ref() != Some(sample) => {
                     format!("its revision {revision} is different now")
                 }

@@ -185,6 +185,7 @@ impl Query<'_> {
             Rtype::ANY => &[Rtype::A, Rtype::AAAA, Rtype::SRV, Rtype::TXT, Rtype::SOA][..],
             kind => &[kind],
         };
+        let instances = || records.instances.iter();
         for kind in kinds {
             match *kind {
                 Rtype::A | Rtype::AAAA => {
@@ -195,15 +196,12 @@ impl Query<'_> {
                         }
                     }
                 }
-                Rtype::SRV => records
-                    .instances
-                    .iter()
-                    .try_for_each(|found| answer.push((name, TTL, service_data(found))))?,
-                Rtype::TXT => records
-                    .instances
-                    .iter()
-                    .filter_map(text_data)
-                    .try_for_each(|text| answer.push((name, TTL, text)))?,
+                Rtype::SRV => {
+                    instances().try_for_each(|found| answer.push((name, TTL, service_data(found))))?
+                }
+                Rtype::TXT => {
+                    instances().filter_map(text_data).try_for_each(|text| answer.push((name, TTL, text)))?
+                }
                 Rtype::SOA if self.wanted == Wanted::Zone => {
                     answer.push((name, TTL, start_of_authority()))?
                 }

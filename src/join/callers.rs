@@ -38,11 +38,8 @@ impl Callers {
             });
             heard.inspect_err(|error| log::debug!("cannot listen for members at {url}: {error}")).ok()
         };
-        Callers {
-            listeners: reach.listen.iter().filter_map(hear).collect(),
-            port: reach.port(),
-            addresses: Vec::new(),
-        }
+        let listeners = reach.listen.iter().filter_map(hear).collect();
+        Callers { listeners, port: reach.port(), addresses: Vec::new() }
     }
 
     /// Tells whether this URL leads to this board.

@@ -49,12 +49,8 @@ impl Founding {
     }
 
     pub(super) fn keep(&self, folder: &Path) -> Result<(), String> {
-        let written = Written {
-            token: self.formation.token.clone(),
-            secret: hex(self.secret),
-            size: self.formation.size,
-        };
-        file::keep(folder, FILE, &written)
+        let Formation { token, size, .. } = &self.formation;
+        file::keep(folder, FILE, &Written { token: token.clone(), secret: hex(self.secret), size: *size })
     }
 
     /// Called once the cluster's data holds it. A file that cannot be removed is removed at the next start.

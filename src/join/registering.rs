@@ -151,15 +151,12 @@ impl Joining<'_> {
                 (format!("the discovery service cannot be reached: {why}: {advice}"), false)
             }
         };
-        let names: Vec<&str> = others.iter().map(|board| &*board.name).collect();
-        let said = match (names.is_empty(), nobody.explain()) {
+        let names = Vec::from_iter(others.iter().map(|board| &*board.name)).join(", ");
+        let said = match (others.is_empty(), nobody.explain()) {
             (true, said) if said.is_empty() => said,
             (true, said) => format!("; and no member at the URL's hosts admits this board: {said}"),
             (false, _) => {
-                format!(
-                    "; and none of the boards that had registered ({}) admits this one now",
-                    names.join(", ")
-                )
+                format!("; and none of the boards that had registered ({names}) admits this one now")
             }
         };
         let why = why + &said;
@@ -213,12 +210,8 @@ impl Joining<'_> {
         tls.found()?;
         let peer_urls = me.urls.iter().map(ToString::to_string).collect();
         log::info!("this board founds the cluster, which waits for {size} boards");
-        Ok(Begun {
-            name: newcomer.name.into(),
-            peer_urls,
-            start: Start::Formed(formation),
-            hints: Vec::new(),
-        })
+        let start = Start::Formed(formation);
+        Ok(Begun { name: newcomer.name.into(), peer_urls, start, hints: Vec::new() })
     }
 }
 

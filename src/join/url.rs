@@ -64,12 +64,8 @@ impl JoinUrl {
     pub fn parse(text: &str) -> Result<JoinUrl, String> {
         let text = input::plain_url(text);
         if text.eq_ignore_ascii_case("mdns") {
-            return Ok(JoinUrl {
-                way: Way::Here,
-                token: String::new(),
-                secret: [0; SECRET_BYTES],
-                is_open: false,
-            });
+            let secret = [0; SECRET_BYTES];
+            return Ok(JoinUrl { way: Way::Here, token: String::new(), secret, is_open: false });
         }
         if text.matches("://").count() > 1 {
             return Err(form("there are two URLs in it, and one is needed"));
@@ -119,11 +115,8 @@ fn service(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, String> {
     let open =
         from_hex::<SECRET_BYTES>(token).ok_or_else(|| form("its token is not 32 hexadecimal digits"))?;
     let is_open = fragment.is_empty();
-    let secret = if is_open {
-        open
-    } else {
-        from_hex(fragment).ok_or_else(|| form("what follows # is not 32 hexadecimal digits"))?
-    };
+    let secret = if is_open { Some(open) } else { from_hex(fragment) };
+    let secret = secret.ok_or_else(|| form("what follows # is not 32 hexadecimal digits"))?;
     Ok(JoinUrl { way: Way::Service { hosts }, token: token.to_ascii_lowercase(), secret, is_open })
 }
 

@@ -106,24 +106,18 @@ impl Asking {
                     Err(trouble) => troubles.push(trouble),
                 }
             }
-            waiting.say(&troubles.join("; "));
+            let troubles = troubles.join("; ");
+            waiting.say(&troubles);
             if let Some(why) = unfit {
                 if unfit_since.get_or_insert_with(Instant::now).elapsed() >= UNFIT_PATIENCE {
                     return Err(Trouble::unknown(why));
                 }
             } else if begun.elapsed() >= PATIENCE {
-                return Err(format!(
-                    "cannot fetch cluster info from peer urls: {}: is one of the members running, and are their URLs in \
-                     --initial-cluster right?",
-                    troubles.join("; ")
-                )
-                .into());
+                let advice = "is one of the members running, and are their URLs in --initial-cluster right?";
+                return Err(format!("cannot fetch cluster info from peer urls: {troubles}: {advice}").into());
             } else if told_at.is_none_or(|at| at.elapsed() >= TELL_EVERY) {
                 told_at = Some(Instant::now());
-                log::warn!(
-                    "waiting for a member of the cluster to send the list of members: {}",
-                    troubles.join("; ")
-                );
+                log::warn!("waiting for a member of the cluster to send the list of members: {troubles}");
             }
             Timer::after(PAUSE).await;
         }

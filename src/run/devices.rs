@@ -67,12 +67,8 @@ pub(super) fn serve(
         tasks.push(executor.spawn(pigpio::serve(listener, pins, settings.pigpio.clone(), executor.clone())));
     }
     if let Some(broker) = settings.mqtt.clone() {
-        tasks.push(executor.spawn(mqtt::publish(
-            view.clone(),
-            broker,
-            settings.data_dir.clone(),
-            executor.clone(),
-        )));
+        let publishing = mqtt::publish(view.clone(), broker, settings.data_dir.clone(), executor.clone());
+        tasks.push(executor.spawn(publishing));
     }
     (api.with_devices(view), Running { own: handle, _tasks: tasks })
 }

@@ -109,12 +109,7 @@ async fn certify<T>(member: &Member, certificate: &Certificate, always: bool) ->
         if !always {
             member.until_accessible(true).await;
         }
-        let unused = async {
-            if always {
-                std::future::pending::<()>().await;
-            }
-            until_unused(member).await;
-        };
+        let unused = async { if always { std::future::pending().await } else { until_unused(member).await } };
         or(member.keep_listener_certificate(|config| set(certificate, Some(config))), unused).await;
         set(certificate, None);
     }

@@ -51,6 +51,7 @@ use crate::{
     peer::{PeerListener, Peers},
     programs::Place,
     rpc::{Condition, conditions},
+    signal::returning,
     system::{is_own_address, served},
     types::Revision,
 };
@@ -80,11 +81,8 @@ fn try_serve(settings: &Settings) -> Result<(), Trouble> {
     settings.warnings.iter().for_each(|warning| log::warn!("{warning}"));
     options::raise_descriptors(settings.budget.connections_max);
     let doors = Doors::bind(settings)?;
-    let provided = settings
-        .client_tls
-        .as_ref()
-        .map(|files| https::Provided::read(files, settings.tls_policy))
-        .transpose()?;
+    let read_files = |files| https::Provided::read(files, settings.tls_policy);
+    let provided = settings.client_tls.as_ref().map(read_files).transpose()?;
     let _sign = doors.tell_commands();
     notify::starting(START_TIMEOUT);
     // Before peers are accepted: until then other boards get "connection refused" at once, and need not wait.
@@ -109,10 +107,7 @@ fn try_serve(settings: &Settings) -> Result<(), Trouble> {
     let mut engine = pin!(engine);
     if member.replaces().is_some() {
         // All that this board publishes has its name in it, so nothing is served before it has that name.
-        let replaced = async {
-            member.replace(|why| waiting.say(why)).await;
-            None
-        };
+        let replaced = returning(member.replace(|why| waiting.say(why)), None);
         let ended = async { Some(engine.as_mut().await) };
         if let Some(ended) = waiting.during(executor.run(future::or(ended, replaced))) {
             return ended.map_err(Trouble::from);
@@ -139,10 +134,8 @@ fn warnings(settings: &Settings, start: &Start) -> Vec<Condition> {
         conditions::FORCE_NEW_CLUSTER_SET
             .with(details, "remove the setting, then run `sudo systemctl restart solder`")
     });
-    [storage::look(&settings.data_dir), begins_alone.then(|| beside::look(settings)).flatten(), forced]
-        .into_iter()
-        .flatten()
-        .collect()
+    let other_data = || begins_alone.then(|| beside::look(settings)).flatten();
+    [storage::look(&settings.data_dir), other_data(), forced].into_iter().flatten().collect()
 }
 
 /// The warning if other machines can use this board by plain HTTP.
@@ -203,14 +196,8 @@ impl Doors {
     fn tell_commands(&self) -> Option<served::Sign> {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().map(Listener::address).collect();
         addresses.sort_by_key(|address| !is_own_address(address.ip()));
-        let told = served::tell(&addresses);
-        told.inspect_err(|error| {
-            log::debug!(
-                "cannot announce this server to commands on this board, which need --endpoints \
-             now: {error}"
-            )
-        })
-        .ok()
+        let problem = "cannot announce this server to commands on this board, which need --endpoints now";
+        served::tell(&addresses).inspect_err(|error| log::debug!("{problem}: {error}")).ok()
     }
 
     fn addresses(&self) -> impl Iterator<Item = SocketAddr> {

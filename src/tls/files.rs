@@ -122,19 +122,11 @@ fn stamps(paths: &[PathBuf]) -> Vec<Option<Stamp>> {
 
 /// A private or public key in a PEM file, DER, and its kind.
 pub fn signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), String> {
+    use SectionKind::{EcPrivateKey, PrivateKey, PublicKey, RsaPrivateKey};
     let text = read(path)?;
-    let is_key = |kind: SectionKind| {
-        matches!(
-            kind,
-            SectionKind::PublicKey
-                | SectionKind::PrivateKey
-                | SectionKind::RsaPrivateKey
-                | SectionKind::EcPrivateKey
-        )
-    };
     let mut rest = &text[..];
     while let Ok(Some((kind, der))) = from_buf(&mut rest) {
-        if is_key(kind) {
+        if matches!(kind, PublicKey | PrivateKey | RsaPrivateKey | EcPrivateKey) {
             return Ok((kind, der));
         }
     }
