@@ -11,7 +11,7 @@ use crate::{
     client::{Client, ClientError},
     rpc::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest},
     services::TROUBLES,
-    signal::Signal,
+    signal::{Signal, returning},
     system::host_name,
     types::Bytes,
 };
@@ -67,10 +67,7 @@ impl Trouble {
 
     /// Returns when the key has to be written again.
     async fn publish_once(&self, client: &Client, lease: &mut Option<i64>) -> Result<(), ClientError> {
-        let changed = async {
-            self.changed.raised().await;
-            Ok(())
-        };
+        let changed = returning(self.changed.raised(), Ok(()));
         let Some(reason) = self.reason.borrow().clone() else {
             if let Some(id) = lease.take() {
                 client.lease_revoke(&LeaseRevokeRequest { id }).await?;

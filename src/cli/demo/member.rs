@@ -81,10 +81,7 @@ fn listen(number: usize, stream: impl Read + Send + 'static, says: Sender<Line>)
     let listening = move || {
         loop {
             let mut line = Vec::new();
-            match (&mut stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line) {
-                Ok(bytes) if bytes > 0 => {}
-                _ => return,
-            }
+            let Ok(1..) = (&mut stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line) else { return };
             let text = String::from_utf8_lossy(&line).trim_end().to_owned();
             if says.send_blocking(Line { number, text }).is_err() {
                 return;

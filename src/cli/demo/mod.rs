@@ -34,7 +34,7 @@ use self::{
     member::{Line, Member},
     place::Place,
 };
-use crate::signal::{Job, finished, within};
+use crate::signal::{Job, finished, returning, within};
 
 #[derive(Args)]
 pub(super) struct Demo {
@@ -124,10 +124,7 @@ impl Running {
 
     async fn next(&mut self, signals: &mut Signals) -> Happened {
         let Running { lines, wanted, .. } = self;
-        let asked = async {
-            signals.next().await;
-            Happened::Asked
-        };
+        let asked = returning(signals.next(), Happened::Asked);
         let said = async {
             match lines.recv().await {
                 Ok(line) => Happened::Said(line),

@@ -81,14 +81,10 @@ impl Place {
                 let ports = read_ports(&text)
                     .ok_or_else(|| format!("{} is damaged: remove {}", path.display(), self.dir.display()))?;
                 if ports.len() == members {
-                    Ok(ports)
-                } else {
-                    Err(format!(
-                        "{} is of a demo of another size: give --size {}, or another --dir",
-                        self.dir.display(),
-                        ports.len()
-                    ))
+                    return Ok(ports);
                 }
+                let (dir, size) = (self.dir.display(), ports.len());
+                Err(format!("{dir} is of a demo of another size: give --size {size}, or another --dir"))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if fs::read_dir(&self.dir).map_err(failed)?.next().is_some() {

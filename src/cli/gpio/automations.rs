@@ -7,13 +7,14 @@ use serde_json::{Value, json};
 
 use super::{Failure, Format, Output, Session, find, list::of_board, tell, unknown, values};
 use crate::{
+    cli::store,
     device::{
         Automation, Days, DeviceName, Gate, Gesture, IfUnknown, Overview, Part, Progress, Rule, Threshold,
         TimeOfDay, Trigger, Window, Wire,
     },
     devices::device_name,
     input,
-    rpc::{Compare, CompareOperand, CompareTarget, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest},
+    rpc::{DeleteRangeRequest, TxnRequest},
     types::KeyRange,
 };
 
@@ -197,11 +198,8 @@ pub(super) async fn wire(
     let unit = overview.devices.get(&part.source()).map_or("", |sensor| &sensor.unit);
     let plain = |unit: &str| unit.replace('°', "").to_lowercase();
     let differs = |typed: &str| !plain(typed).is_empty() && !unit.is_empty() && plain(typed) != plain(unit);
-    if let Some(Limit(_, typed)) = [&arguments.below, &arguments.above, &arguments.until]
-        .into_iter()
-        .flatten()
-        .find(|limit| differs(&limit.1))
-    {
+    let limits = [&arguments.below, &arguments.above, &arguments.until];
+    if let Some(Limit(_, typed)) = limits.into_iter().flatten().find(|limit| differs(&limit.1)) {
         return Err(Failure::bad_arguments(format!(
             "{} measures in {unit}, not in {typed}: convert the values",
             part.source()
@@ -235,13 +233,8 @@ pub(super) async fn schedule(
     };
     automation.gate = gate.or(automation.gate);
     if let (Rule::Schedule(windows), Some(window)) = (&mut automation.rule, window) {
-        let is_same = |other: &Window| {
-            *other
-                == Window {
-                    days: days.unwrap_or(if change.remove { other.days } else { Days::ALL }),
-                    ..window
-                }
-        };
+        let days_for = |other: &Window| days.unwrap_or(if change.remove { other.days } else { Days::ALL });
+        let is_same = |other: &Window| *other == Window { days: days_for(other), ..window };
         match (windows.iter().position(is_same), change.remove) {
             (None, false) => windows.push(window),
             (None, true) => {
@@ -251,12 +244,8 @@ pub(super) async fn schedule(
             (Some(_), false) => {}
         }
     }
-    key.write(
-        Some(automation).filter(|automation| automation.rule != Rule::Schedule(Vec::new())),
-        overview,
-        session,
-    )
-    .await
+    let has_windows = automation.rule != Rule::Schedule(Vec::new());
+    key.write(has_windows.then_some(automation), overview, session).await
 }
 
 /// The devices of an automation that is removed may not exist any more.
@@ -312,23 +301,14 @@ impl Key {
         let (key, output) = (self.output.key(&self.part), &self.output);
         let source = self.part.input().map_or("the schedule".to_owned(), DeviceName::to_string);
         let Some(mut automation) = automation else {
-            if session
-                .client
-                .delete_range(&DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
-                .await?
-                .deleted
-                == 0
-            {
+            let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+            if session.client.delete_range(&request).await?.deleted == 0 {
                 return Err(self.missing());
             }
             Output::new().line(format_args!("{source} no longer switches {output}"));
-            if matches!(
-                self.automation(),
-                Ok(Automation {
-                    rule: Rule::Wire(Wire { trigger: Trigger::Follow | Trigger::Toggle, .. }),
-                    ..
-                })
-            ) {
+            if let Ok(Automation { rule: Rule::Wire(wire), .. }) = self.automation()
+                && matches!(wire.trigger, Trigger::Follow | Trigger::Toggle)
+            {
                 tell!("{output} keeps its level. To switch it off, run `solder gpio set {output} off`.");
             }
             return Ok(());
@@ -339,30 +319,25 @@ impl Key {
         let text = automation.to_string();
         Automation::parse(&self.part, &text).map_err(Failure::bad_arguments)?;
         overview.check(output, &self.part, &automation).map_err(Failure::error)?;
-        let is_momentary = overview.devices.get(&output.to_string()).is_some_and(|state| state.momentary);
+        let state = overview.devices.get(&output.to_string());
+        let is_momentary = state.is_some_and(|state| state.momentary);
         let wire = if let Rule::Wire(wire) = automation.rule { Some(wire) } else { None };
         if is_momentary && wire.is_some_and(|wire| wire.if_unknown.is_some()) {
             return Err(Failure::error(format_args!(
                 "{output} is momentary, so only presses switch it. Leave out --if-unknown"
             )));
         }
-        let put = PutRequest { key: key.clone(), value: text.as_bytes().into(), ..PutRequest::default() };
-        let (target, operand) = (CompareTarget::Mod, CompareOperand::ModRevision(self.revision));
-        let compare = vec![Compare { key, target, operand, ..Compare::default() }];
-        let request = TxnRequest { compare, success: vec![RequestOp::Put(put)], ..TxnRequest::default() };
+        let compare = vec![store::written_at(&key, self.revision)];
+        let request = TxnRequest { compare, success: vec![store::put(key, &*text, 0)], failure: Vec::new() };
         if !session.client.txn(&request).await?.succeeded {
             return Err(Failure::error(
                 "another client has just changed this automation. Check it, and try again",
             ));
         }
         Output::new().line(format_args!("{source} switches {output}: {text}"));
-        let has_both = overview.devices.get(&output.to_string()).is_some_and(|state| {
-            wire.is_none()
-                && state
-                    .progress
-                    .keys()
-                    .any(|other| (Part::of_source(other) == Part::Schedule) != (self.part == Part::Schedule))
-        });
+        let is_other_kind =
+            |other: &String| (Part::of_source(other) == Part::Schedule) != (self.part == Part::Schedule);
+        let has_both = wire.is_none() && state.is_some_and(|state| state.progress.keys().any(is_other_kind));
         if has_both && !automation.is_paused {
             tell!(
                 "{output} has a schedule and a threshold. The threshold takes over an hour after each change of the schedule."

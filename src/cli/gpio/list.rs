@@ -55,13 +55,10 @@ fn rows(overview: &Overview) -> Vec<[String; 7]> {
     }
     for (board, known) in &overview.boards {
         // Lines of devices stand above.
-        let is_device = |line: &str, place: &str| {
-            let own = overview
-                .devices
-                .iter()
-                .filter(|(name, _)| name.split_once('/').is_some_and(|(of, _)| of == board));
-            own.into_iter().any(|(_, state)| state.line == line || state.line == place)
-        };
+        let is_own = |name: &str| name.split_once('/').is_some_and(|(of, _)| of == board);
+        let own = || overview.devices.iter().filter(|(name, _)| is_own(name));
+        let is_device =
+            |line: &str, place: &str| own().any(|(_, state)| state.line == line || state.line == place);
         for line in known.lines.iter().filter(|line| !is_device(&line.name, &line.place)) {
             let (device, name) = (format!("{board}/{}", line.name), line.name.clone());
             let (direction, user) = (line.direction.clone(), line.user.clone());

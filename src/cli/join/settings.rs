@@ -40,11 +40,8 @@ impl SettingsFile<'_> {
             )));
         }
         let before = match fs::read(&path) {
-            Ok(text) => Some(text),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
-            Err(error) => {
-                return Err(Failure::error(format_args!("cannot read {}: {error}", path.display())));
-            }
+            read => Some(read.map_err(|error| format!("cannot read {}: {error}", path.display()))?),
         };
         Ok(SettingsFile { unit, path, before })
     }

@@ -37,10 +37,8 @@ pub(super) async fn admit(route: &Route, existing: Existing, warns: bool) -> Res
         _ if existing == Existing::Overwrite => None,
         Some(position) => match mismatch(route, &position, &source).await? {
             None => {
-                return Ok((
-                    Position { sources, term: source.raft_term, is_doubted: false, ..position },
-                    false,
-                ));
+                let position = Position { sources, term: source.raft_term, is_doubted: false, ..position };
+                return Ok((position, false));
             }
             why if existing == Existing::Refuse
                 && position.sources.first() == sources.first()
@@ -55,10 +53,8 @@ pub(super) async fn admit(route: &Route, existing: Existing, warns: bool) -> Res
         None => first_key(route, target.revision).await?,
     };
     if source.cluster_id == target.cluster_id && is_one_cluster(route).await? {
-        return Err(Halt::Refused(format!(
-            "{} and {} are the same cluster: name the other one",
-            route.source.name, route.target.name
-        )));
+        let (source, target) = (&route.source.name, &route.target.name);
+        return Err(Halt::Refused(format!("{source} and {target} are the same cluster: name the other one")));
     }
     if let Some(why) = obstacle.filter(|_| existing == Existing::Refuse) {
         return Err(Halt::Refused(format!(
@@ -67,17 +63,8 @@ pub(super) async fn admit(route: &Route, existing: Existing, warns: bool) -> Res
     }
     let written = if existing == Existing::Merge { 0 } else { target.revision };
     let stored_at = stored.map_or(0, |kv| kv.mod_revision);
-    Ok((
-        Position {
-            sources,
-            term: source.raft_term,
-            is_comparing: true,
-            written,
-            stored_at,
-            ..Position::default()
-        },
-        true,
-    ))
+    let term = source.raft_term;
+    Ok((Position { sources, term, is_comparing: true, written, stored_at, ..Position::default() }, true))
 }
 
 fn id(header: &ResponseHeader) -> String {
@@ -173,10 +160,8 @@ async fn has_history(side: &Side, position: &Position, now: &ResponseHeader) -> 
 async fn mismatch(route: &Route, position: &Position, now: &ResponseHeader) -> Result<Option<String>, Halt> {
     let (source, target) = (&route.source.name, &route.target.name);
     if position.sources.first() != Some(&id(now)) {
-        return Ok(Some(format!(
-            "{target} has a copy of {} from another cluster than {source}",
-            keys_of(&route.prefix)
-        )));
+        let keys = keys_of(&route.prefix);
+        return Ok(Some(format!("{target} has a copy of {keys} from another cluster than {source}")));
     }
     let is_same = has_history(&route.source, position, now).await?;
     Ok((!is_same)
@@ -189,11 +174,8 @@ async fn first_key(route: &Route, revision: i64) -> Result<Option<String>, Halt>
     let mut keys = Cursor::new(&route.target.client, request);
     while let Some(kv) = keys.next().await.at(&route.target)? {
         if is_copied(&kv.key) {
-            return Ok(Some(format!(
-                "{} has keys already where the copy would go, such as {}",
-                route.target.name,
-                go::quote(&kv.key)
-            )));
+            let (target, key) = (&route.target.name, go::quote(&kv.key));
+            return Ok(Some(format!("{target} has keys already where the copy would go, such as {key}")));
         }
     }
     Ok(None)

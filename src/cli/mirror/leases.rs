@@ -117,34 +117,25 @@ impl<'a> Leases<'a> {
     async fn renew(&mut self, mut ids: &[i64]) -> Result<(), Halt> {
         let target = &self.route.target;
         let time = target.client.options().command_timeout;
+        let retry = |why: String| Halt::Retry(format!("{}: {why}", target.name));
         while !ids.is_empty() {
             let batch = &ids[..ids.len().min(self.batch_len)];
             let body: Vec<u8> =
                 batch.iter().flat_map(|id| rpc::encode(&LeaseKeepAliveRequest { id: *id })).collect();
-            let mut stream =
-                within(time, target.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &body))
-                    .await
-                    .at(target)?;
+            let opening = target.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &body);
+            let mut stream = within(time, opening).await.at(target)?;
             for id in batch {
                 match within(time, stream.next::<LeaseKeepAliveResponse>()).await {
                     Ok(Some(answer)) if answer.ttl > 0 => self.renewed(*id, answer.ttl),
                     Ok(Some(_)) => {
-                        return Err(Halt::Retry(format!(
-                            "{}: lease {id:x} expired before the copy was complete",
-                            target.name
-                        )));
+                        return Err(retry(format!("lease {id:x} expired before the copy was complete")));
                     }
                     // etcd's gateway stops reading a request once it has begun to respond.
                     _ if batch.len() > 1 => {
                         self.batch_len = batch.len() / 2;
                         break;
                     }
-                    Ok(None) => {
-                        return Err(Halt::Retry(format!(
-                            "{}: no response to the renewal of lease {id:x}",
-                            target.name
-                        )));
-                    }
+                    Ok(None) => return Err(retry(format!("no response to the renewal of lease {id:x}"))),
                     Err(error) => return Err(target.halt(error)),
                 }
                 ids = &ids[1..];

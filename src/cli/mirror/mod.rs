@@ -212,10 +212,9 @@ impl Mirror<'_> {
                     return Err(Failure::error("another mirror writes the same keys: stop it first"));
                 }
                 Err(Halt::Retry(why)) => {
-                    self.trouble.set(format!(
-                        "the mirror of {} is interrupted: {why}. It is tried again",
-                        keys_of(&self.prefix)
-                    ));
+                    let keys = keys_of(&self.prefix);
+                    self.trouble
+                        .set(format!("the mirror of {keys} is interrupted: {why}. It is tried again"));
                 }
                 Err(Halt::Overtaken) => {}
             }
@@ -247,15 +246,11 @@ impl Mirror<'_> {
         if once {
             return self.move_in(&route, &mut writer).await;
         }
+        let (keys, source, target) = (keys_of(&route.prefix), &route.source.name, &route.target.name);
         let works = |revision: i64| {
             self.backoff.set(RECONNECT);
             if self.trouble.end() | !self.has_worked.replace(true) {
-                tell!(
-                    "mirroring {} from {} to {}: at revision {revision}",
-                    keys_of(&route.prefix),
-                    route.source.name,
-                    route.target.name
-                );
+                tell!("mirroring {keys} from {source} to {target}: at revision {revision}");
             }
         };
         // Keys that `--once` has put on leases may have expired.
@@ -264,12 +259,7 @@ impl Mirror<'_> {
             if must_compare {
                 self.counts.take();
                 copy::compare(&route, &mut writer).await?;
-                tell!(
-                    "compared {} at revision {}: {}",
-                    keys_of(&route.prefix),
-                    writer.position.revision,
-                    self.counts.get()
-                );
+                tell!("compared {keys} at revision {}: {}", writer.position.revision, self.counts.get());
             }
             must_compare = !copy::follow(&route, &mut writer, None, works).await?;
         }

@@ -54,11 +54,8 @@ pub(super) struct Sample {
 
 impl Sample {
     pub(super) fn of(kv: &KeyValue) -> Sample {
-        Sample {
-            key: BASE64_STANDARD.encode(&kv.key),
-            revision: kv.mod_revision,
-            crc: crc32fast::hash(&kv.value),
-        }
+        let key = BASE64_STANDARD.encode(&kv.key);
+        Sample { key, revision: kv.mod_revision, crc: crc32fast::hash(&kv.value) }
     }
 
     pub(super) fn key(&self) -> Bytes {
@@ -74,11 +71,8 @@ impl Position {
     /// A transaction that stores these changes with the position, unless that has moved since it was read.
     pub(super) fn with(&self, prefix: &[u8], mut success: Vec<RequestOp>) -> TxnRequest {
         success.push(store::put(key(prefix), serde_json::to_vec(self).expect("texts and numbers"), 0));
-        TxnRequest {
-            compare: vec![store::written_at(&key(prefix), self.stored_at)],
-            success,
-            failure: Vec::new(),
-        }
+        let compare = vec![store::written_at(&key(prefix), self.stored_at)];
+        TxnRequest { compare, success, failure: Vec::new() }
     }
 
     pub(super) fn read(kv: &KeyValue) -> Option<Position> {

@@ -54,14 +54,8 @@ impl<'a> Writer<'a> {
         moves_leases: bool,
         counts: &'a Cell<Counts>,
     ) -> Writer<'a> {
-        Writer {
-            route,
-            position,
-            changes: BTreeMap::new(),
-            bytes: 0,
-            leases: moves_leases.then(|| Leases::new(route)),
-            counts,
-        }
+        let leases = moves_leases.then(|| Leases::new(route));
+        Writer { route, position, changes: BTreeMap::new(), bytes: 0, leases, counts }
     }
 
     pub(super) fn moves_leases(&self) -> bool {

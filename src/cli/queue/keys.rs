@@ -135,10 +135,8 @@ impl Queue<'_> {
             {
                 return Ok((job, false));
             }
-            Changes::after(self.client, &[self.all("jobs"), self.all("taken")], revision)
-                .await?
-                .next()
-                .await?;
+            let ranges = [self.all("jobs"), self.all("taken")];
+            Changes::after(self.client, &ranges, revision).await?.next().await?;
         }
     }
 
@@ -212,11 +210,8 @@ impl Queue<'_> {
         job.tries.count += 1;
         let taker = format!("{}:{}", system::host_name(), std::process::id());
         let taken = put(self.key("taken", &job.id), &*taker, turn.lease);
-        self.only_if(
-            self.is_still_free(job),
-            vec![taken, self.note(job, job.tries.count, ""), delete(turn.key.clone())],
-        )
-        .await
+        let changes = vec![taken, self.note(job, job.tries.count, ""), delete(turn.key.clone())];
+        self.only_if(self.is_still_free(job), changes).await
     }
 
     /// Gives up a free job that has had all its tries.

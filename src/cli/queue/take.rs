@@ -129,11 +129,8 @@ impl Taker<'_> {
 
     async fn one(&self) -> Result<(), Undone> {
         let line = format!("{QUEUES}{}/takers", self.queue.name);
-        let turn = self.queue.client.turn(
-            line.as_bytes(),
-            Bytes::new(),
-            input::whole_seconds(self.arguments.ttl).max(1),
-        );
+        let ttl_s = input::whole_seconds(self.arguments.ttl).max(1);
+        let turn = self.queue.client.turn(line.as_bytes(), Bytes::new(), ttl_s);
         let turn = or(self.stopped(), async { Ok(turn.await?) }).await?;
         let lease = Lease { is_lost: Cell::new(false), changed: Signal::new() };
         let work = async {
@@ -162,11 +159,8 @@ impl Taker<'_> {
             };
             or(self.stopped(), late).await.expect_err("both are errors")
         };
-        let place = or(async { Ok(turn.wait().await?) }, async { Err(in_vain().await) })
-            .await?
-            .kvs
-            .pop()
-            .unwrap_or_default();
+        let mut found = or(async { Ok(turn.wait().await?) }, async { Err(in_vain().await) }).await?;
+        let place = found.kvs.pop().unwrap_or_default();
         loop {
             let next = async { Ok(insist(async || queue.next(place.lease).await).await.map(Some)?) };
             // The member that is watched may hang while another one renews the lease.

@@ -44,12 +44,8 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn new(path: PathBuf, commands: Commands, in_place: bool) -> Target {
-        Target {
-            path: std::path::absolute(&path).unwrap_or(path),
-            commands,
-            in_place,
-            next_reload_at: Cell::new(Instant::now()),
-        }
+        let path = std::path::absolute(&path).unwrap_or(path);
+        Target { path, commands, in_place, next_reload_at: Cell::new(Instant::now()) }
     }
 
     pub(super) fn next_reload_at(&self) -> Instant {
@@ -92,11 +88,8 @@ impl Target {
     pub(super) async fn install(&self, text: Option<&[u8]>) -> Result<bool, String> {
         let (place, path) = (self.open(self.commands.time_limit).await?, self.path.display());
         let Some(text) = text.filter(|text| !fs::read(&place.file).is_ok_and(|old| old == *text)) else {
-            return self
-                .settle(&place)
-                .await
-                .map(|()| false)
-                .map_err(|why| format!("{path} is not reloaded: {why}"));
+            self.settle(&place).await.map_err(|why| format!("{path} is not reloaded: {why}"))?;
+            return Ok(false);
         };
         let mut needs_reload = place.reload.exists();
         let Err(why) = self.replace(&place, text, &mut needs_reload).await else { return Ok(true) };
@@ -142,10 +135,8 @@ impl Target {
     }
 
     async fn run(&self, line: Option<&str>) -> Result<(), String> {
-        match line {
-            Some(line) => shell::run(line, self.commands.time_limit).await,
-            None => Ok(()),
-        }
+        let Some(line) = line else { return Ok(()) };
+        shell::run(line, self.commands.time_limit).await
     }
 
     fn unwritable(&self, error: &io::Error) -> String {

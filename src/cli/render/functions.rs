@@ -29,11 +29,8 @@ pub(super) struct Data {
 
 impl Data {
     pub(super) fn new(reader: Reader) -> Data {
-        Data {
-            reader: Arc::new(Mutex::new(reader)),
-            missing: MissingKeys::default(),
-            lines: Tracker::default(),
-        }
+        let reader = Arc::new(Mutex::new(reader));
+        Data { reader, missing: MissingKeys::default(), lines: Tracker::default() }
     }
 
     pub(super) fn reader(&self) -> MutexGuard<'_, Reader> {
@@ -111,10 +108,8 @@ impl Data {
                 }
                 _ => "its value must be IP:PORT, or JSON with `addresses` and valid fields such as `port`",
             };
-            reader
-                .reads
-                .warnings
-                .insert(format!("skipping the service instance {}: {problem}", go::quote(&key)));
+            let warning = format!("skipping the service instance {}: {problem}", go::quote(&key));
+            reader.reads.warnings.insert(warning);
         }
         Ok(instances)
     }
@@ -145,10 +140,8 @@ impl Own {
             "settings" => return self.0.keys(&["settings/all/", &format!("settings/{board}/")]),
             "services" => {
                 let instances = self.0.instances("", &format!("/{board}"))?.into_iter();
-                Value::from_pairs(
-                    instances
-                        .filter_map(|(service, _, instance)| Some((service, describe(board, &instance)?))),
-                )
+                let describe = |(service, _, instance)| Some((service, describe(board, &instance)?));
+                Value::from_pairs(instances.filter_map(describe))
             }
             _ => Value::from(Serde(&own[name])),
         };

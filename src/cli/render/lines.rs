@@ -149,11 +149,8 @@ impl Tracker {
         if name == "indent" {
             plain[0] = "a\nb".into();
             let sample = call(&plain)?.to_string();
-            output = indent_rare_breaks(
-                &output.to_string(),
-                sample.lines().last().unwrap_or_default().trim_end_matches('b'),
-            )
-            .into();
+            let indentation = sample.lines().last().unwrap_or_default().trim_end_matches('b');
+            output = indent_rare_breaks(&output.to_string(), indentation).into();
         }
         let mut state = self.state();
         state.has_printed_break |= block.is_some_and(|block| !state.whole.contains(&normalize(block)));

@@ -40,7 +40,10 @@ use super::{
     trouble::Trouble,
     values,
 };
-use crate::{client::Client, signal::moment};
+use crate::{
+    client::Client,
+    signal::{moment, returning},
+};
 
 /// Changes with less time between them become one, for at most `COLLECTED_MAX`.
 const QUIET: Duration = Duration::from_millis(200);
@@ -181,10 +184,7 @@ impl Keeper<'_> {
                 moment(self.failed.as_ref().map(|failed| failed.retry_at)),
             );
             let is_stopped = async {
-                let unchanged = async {
-                    or(timers, edited(template, saved)).await;
-                    false
-                };
+                let unchanged = returning(or(timers, edited(template, saved)), false);
                 if or(keys_changed(client, &reads), unchanged).await {
                     Timer::after(chance(splay)).await;
                 }
@@ -230,10 +230,7 @@ async fn keys_changed(client: &Client, reads: &Reads) -> bool {
         && changes.next().await.is_ok()
     {
         let last = Instant::now() + COLLECTED_MAX;
-        let quiet = || async {
-            Timer::at(last.min(Instant::now() + QUIET)).await;
-            Ok(None)
-        };
+        let quiet = || returning(Timer::at(last.min(Instant::now() + QUIET)), Ok(None));
         while let Ok(Some(_)) = or(quiet(), changes.next()).await {}
         return true;
     }

@@ -14,13 +14,11 @@ pub(super) fn ini(text: &str) -> Result<String, char> {
         return Ok(text.to_owned());
     }
     let escapes = [('\\', r"\\"), ('"', "\\\""), ('\n', r"\n"), ('\t', r"\t"), ('\x08', r"\b")];
-    match text.chars().find(|char| matches!(char, '\r' | '\0')) {
-        Some(char) => Err(char),
-        None => Ok(format!(
-            "\"{}\"",
-            escapes.iter().fold(text.to_owned(), |text, (char, escape)| text.replace(*char, escape))
-        )),
+    if let Some(char) = text.chars().find(|char| matches!(char, '\r' | '\0')) {
+        return Err(char);
     }
+    let escaped = escapes.iter().fold(text.to_owned(), |text, (char, escape)| text.replace(*char, escape));
+    Ok(format!("\"{escaped}\""))
 }
 
 /// One quoted item in a unit file. systemd reads the escapes of JSON, and expands `%`.

@@ -44,14 +44,8 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(client: Client) -> Reader {
-        Reader {
-            client,
-            values: BTreeMap::new(),
-            bytes: 0,
-            own: None,
-            members: None,
-            reads: Reads::default(),
-        }
+        let reads = Reads::default();
+        Reader { client, values: BTreeMap::new(), bytes: 0, own: None, members: None, reads }
     }
 
     pub(super) fn get(&mut self, key: &str) -> Result<Option<String>, String> {
@@ -74,10 +68,8 @@ impl Reader {
         if !self.reads.ranges.iter().any(|read| read.overlap(&range).as_ref() == Some(&range)) {
             self.read(range)?;
         }
-        let found = self
-            .values
-            .range(Bytes::from(prefix)..)
-            .take_while(|(key, _)| key.starts_with(prefix.as_bytes()));
+        let from_prefix = self.values.range(Bytes::from(prefix)..);
+        let found = from_prefix.take_while(|(key, _)| key.starts_with(prefix.as_bytes()));
         Ok(found.map(|(key, value)| (key.clone(), value.clone())).collect())
     }
 
@@ -97,13 +89,11 @@ impl Reader {
                 .is_ok_and(|json| json.to_string().contains(&quoted))
         };
         let bytes = string.as_bytes();
+        let contains = |text: &[u8]| memchr::memmem::find(text, bytes).is_some();
         let ranked = self.values.iter().filter_map(|(key, value)| match () {
             () if **value == *bytes || !bytes.is_empty() && key.ends_with(bytes) => Some((0, key)),
             () if is_in_json(value) => Some((1, key)),
-            () => [key, value]
-                .iter()
-                .any(|text| memchr::memmem::find(text, bytes).is_some())
-                .then_some((2, key)),
+            () => (contains(key) || contains(value)).then_some((2, key)),
         });
         let ranked = Vec::from_iter(ranked);
         let best = ranked.iter().map(|(rank, _)| *rank).min()?;

@@ -193,12 +193,15 @@ async fn serves(client: &Client, is_alone: bool) -> Result<Answer<bool>, ClientE
 /// Puts everything back, and says so.
 fn undo(unit: &Unit, aside: Option<Aside>, failure: Failure, verb: &str) -> Failure {
     let why = failure.reason();
-    let back = unit.stop().map_err(Failure::from).and_then(|()| aside.map_or(Ok(()), Aside::undo));
-    let back =
-        back.and_then(
-            |()| if unit.is_running { unit.restart().map(drop).map_err(Failure::from) } else { Ok(()) },
-        );
-    match back {
+    let roll_back = || -> Result<(), Failure> {
+        unit.stop()?;
+        aside.map_or(Ok(()), Aside::undo)?;
+        if unit.is_running {
+            unit.restart()?;
+        }
+        Ok(())
+    };
+    match roll_back() {
         Ok(()) => Failure::error(format_args!("{why}\nNothing was {verb}: the data is as it was before")),
         Err(other) => Failure::error(format_args!("{why}\nNothing was {verb}, and: {}", other.reason())),
     }

@@ -89,10 +89,9 @@ pub(in crate::cli) fn run(arguments: &Arguments) -> Result<(), Failure> {
     match recovered {
         Ok(tokens) => {
             Output::new().line("recovered: this board is now a cluster of its own, and accepts writes");
-            backup
-                .and_then(Aside::keep)
-                .iter()
-                .for_each(|old| tell!("A backup of the old data directory is in {}.", old.display()));
+            if let Some(old) = backup.and_then(Aside::keep) {
+                tell!("A backup of the old data directory is in {}.", old.display());
+            }
             advise(&probe, &tokens, prober.has_ca_key, &settings.data_dir);
             Ok(())
         }

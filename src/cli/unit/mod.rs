@@ -137,11 +137,8 @@ fn state(shown: &BTreeMap<String, String>, ended: &str) -> State {
 
 fn show() -> Result<BTreeMap<String, String>, String> {
     let shown = systemctl(&["show", PROPERTIES, UNIT])?;
-    Ok(shown
-        .lines()
-        .filter_map(|line| line.split_once('='))
-        .map(|(key, value)| (key.into(), value.into()))
-        .collect())
+    let pairs = shown.lines().filter_map(|line| line.split_once('='));
+    Ok(pairs.map(|(key, value)| (key.into(), value.into())).collect())
 }
 
 fn systemctl(arguments: &[&str]) -> Result<String, String> {

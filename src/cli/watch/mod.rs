@@ -14,6 +14,7 @@ use super::{Answer, Failure, Output, Session, Status, bytes, go, store, values};
 use crate::{
     client::{ClientError, Watch},
     rpc::{WatchCreateRequest, WatchResponse},
+    signal::returning,
     types::{AuthError, KeyRange},
 };
 
@@ -184,10 +185,7 @@ impl Follower<'_> {
     /// Runs scheduled commands until the watch has a result. The outer error is that of a command.
     async fn next(&mut self) -> Result<Result<WatchResponse, ClientError>, Failure> {
         loop {
-            let due = async {
-                self.hook.due().await;
-                None
-            };
+            let due = returning(self.hook.due(), None);
             let Some(mut result) = due.or(async { Some(self.watch.next().await) }).await else {
                 self.hook.run().await?;
                 continue;
