@@ -48,6 +48,12 @@ heater_is() { "$vm" gpio cellar wait 6 "$1" --timeout 180 || fail "the heater's 
 
 set_warm() { "$vm" gpio hall set-pull 9 "$1"; }
 
+# pulse LINE COUNT: sends pulses to a line of shed, as fast as possible.
+pulse() {
+    on shed sh -c "for _ in \$(seq $2); do for pull in up down; do echo pull-\$pull >\$0; done; done" \
+        "/sys/devices/platform/gpio-sim.0/gpiochip0/sim_gpio$1/pull"
+}
+
 serve() {
     if [ "$1" = hall ]; then
         boots=$((boots + 1))
@@ -78,7 +84,9 @@ line = "GPIO7"
 direction = "output"'
 configure shed '[devices.meter]
 line = "GPIO5"
-counter = true'
+counter = true
+[devices.button]
+line = "GPIO4"'
 
 serve hall
 soon OK hall solder put ready yes
@@ -121,9 +129,14 @@ for seed in $(seq "${CUTS:-3}"); do
     say "cellar has lost power, and continues with the state that applies now"
 done
 
-# shellcheck disable=SC2016 # the board's shell expands these
-on shed sh -c 'for _ in $(seq 3000); do for pull in up down; do echo pull-$pull >$0; done; done' \
-    /sys/devices/platform/gpio-sim.0/gpiochip0/sim_gpio5/pull
+# Edges that wait in the kernel's queue must all be read, or the input would keep a wrong level.
+on shed pkill -STOP solder
+pulse 4 3
+on shed pkill -CONT solder
+soon '"presses":3,"changes":6' shed solder get devices/shed/button/info
+say "shed has read every edge of a bouncing button"
+
+pulse 5 3000
 soon '"state":"3000"' hall solder gpio get shed/meter -w json
 "$vm" powercut shed --lose-unflushed --seed 1
 "$vm" up shed >/dev/null

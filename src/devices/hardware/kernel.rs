@@ -125,7 +125,8 @@ fn poll_event(request: &Async<Request>, context: &mut Context<'_>) -> Poll<io::R
     while !request.get_ref().has_edge_event().map_err(io_error)? {
         std::task::ready!(request.poll_readable(context))?;
     }
-    Poll::Ready(request.get_ref().read_edge_event().map_err(io_error))
+    // `Request::read_edge_event` of gpiocdev 0.8 takes up to eight events from the kernel, and drops all but the first.
+    Poll::Ready(request.get_ref().new_edge_event_buffer(1).read_event().map_err(io_error))
 }
 
 pub(super) struct Output(Async<Request>);
