@@ -9,11 +9,10 @@ use futures_lite::future::or;
 
 use super::names::{REGISTERED, key};
 use crate::{
-    device::txn,
     member::{Cluster, LeaseNews, OwnLease},
     rpc::conditions::SERVICES_NOT_RUNNING,
     signal::{Job, finished},
-    types::{Error, KeyRange, LeaseId, TxnOp, scaled},
+    types::{DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled},
 };
 
 /// Services of a board that has gone disappear after this time. A Wi-Fi that stumbles is back earlier.
@@ -213,7 +212,7 @@ fn operation(cluster: &Cluster, name: &str, value: Option<&[u8]>, lease: LeaseId
         None => (key(name, &cluster.name()), lease),
     };
     match value {
-        Some(value) => txn::put(key, value, lease),
-        None => txn::delete(KeyRange::single(key)),
+        Some(value) => TxnOp::Put(PutRequest { key, value: value.into(), lease, ..PutRequest::default() }),
+        None => TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false }),
     }
 }
