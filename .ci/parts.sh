@@ -112,6 +112,9 @@ part_test() {
 part_seeds() {
     step env SEEDS=400..10000 cargo test --locked --test simulation -- --exact seeds
     step env SEEDS=0..500 cargo test --locked --test simulation -- --exact sources
+    step env SEEDS=6..30 cargo test --locked --test simulation -- --exact writes_go_on_while_a_majority_has_room
+    step cargo test --locked --test simulation -- --ignored --exact ordinary_worlds_find_a_rare_bug
+    step env SEEDS=600..3000 cargo test --locked --test core -- wal::crash::nothing_synced_is_lost
     step env SEEDS=0..1200 cargo test --locked --test core -- store::model::the_store_answers store::model::a_board_that_catches_up
     step env SEEDS=0..1500 cargo test --locked --test integration -- --exact joining::simulation::seeds
     step env SEEDS=500..4000 cargo test --locked --test core -- --exact devices::seeds
@@ -173,10 +176,10 @@ arm_test() (
 
 part_arm_build() { step arm_test --no-run --lib --test core --test simulation --test integration; }
 
-# The two WAL tests reopen a log once for each of its bytes. ordinary_worlds needs 1000 seeds, and an emulated year takes minutes.
+# The two WAL tests reopen a log once for each of its bytes. An emulated year takes minutes.
 part_arm_core() {
     step arm_test --test core --test simulation -- \
-        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip ordinary_worlds --skip devices::year
+        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip devices::year
 }
 
 # These tests can use real timeouts, so they must not run at idle priority.

@@ -170,7 +170,7 @@ fn a_seed_always_gives_the_same_run() {
 /// The others go on without boards whose cards are full, and such a board keeps its last room.
 #[test]
 fn writes_go_on_while_a_majority_has_room() {
-    for seed in 0..30 {
+    for seed in seeds::asked_for(0..6) {
         let knobs = Knobs::of_full_cards([3, 5][seed as usize % 2]);
         let report =
             simulator::run_with(seed, knobs, Bugs::default()).unwrap_or_else(|failure| panic!("{failure:?}"));
@@ -205,6 +205,7 @@ fn bugs_are_found() {
 /// Checks that ordinary seeds find a bug that needs a copy of the storage, a rollback and a heartbeat within a few round trips.
 /// `SEEDS=0..20000` prints a better estimate of the rate.
 #[test]
+#[ignore = "needs 1000 seeds, and runs in `.ci/run seeds`"]
 fn ordinary_worlds_find_a_rare_bug() {
     let seeds = seeds::asked_for(0..1000);
     let (_, failures) =

@@ -199,7 +199,7 @@ fn run(seed: u64, bugs: Bugs) -> Result<Seen, String> {
 /// Runs a few thousand seeds, or those of `SEEDS=first..end`.
 #[test]
 fn nothing_synced_is_lost_and_nothing_is_invented() {
-    for seed in seeds::asked_for(0..3000) {
+    for seed in seeds::asked_for(0..600) {
         if let Err(what) = run(seed, Bugs::default()) {
             panic!("SEED={seed} cargo test --test core nothing_synced: {what}");
         }
