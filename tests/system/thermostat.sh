@@ -130,9 +130,9 @@ for seed in $(seq "${CUTS:-3}"); do
 done
 
 # Edges that wait in the kernel's queue must all be read, or the input would keep a wrong level.
-on shed pkill -STOP solder
+on shed killall -STOP solder
 pulse 4 3
-on shed pkill -CONT solder
+on shed killall -CONT solder
 soon '"presses":3,"changes":6' shed solder get devices/shed/button/info
 say "shed has read every edge of a bouncing button"
 
