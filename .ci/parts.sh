@@ -166,7 +166,7 @@ part_packages() { step tests/system/packages.sh target/ci-packages; }
 arm_test() (
     eval "$(tests/tools/arm-toolchain --env)"
     # Cargo allows one build at a time in a target directory.
-    export CARGO_TARGET_DIR=$PWD/target/arm RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/arm-rustc
+    export CARGO_TARGET_DIR=$PWD/target/arm
     export SOLDER_RUNNER=$CARGO_TARGET_ARM_UNKNOWN_LINUX_MUSLEABIHF_RUNNER
     # Compiling with optimization takes longer than these tests run. Cargo.toml still optimizes solder-core.
     export CARGO_PROFILE_TEST_OPT_LEVEL=0
