@@ -82,7 +82,10 @@ fn a_member_with_different_data_reports_it_and_answers_no_requests() {
         assert_eq!(refused, (500, 15, CORRUPT.to_owned()), "{path}");
         assert_eq!(post(cluster.address(even), path, body).0, 200, "{path}");
     }
-    let alarms = post(cluster.address(even), "/v3/maintenance/alarm", "{}").1;
+    // The member rejects requests immediately, but its alarm must first be committed.
+    let list_alarms = || post(cluster.address(even), "/v3/maintenance/alarm", "{}").1;
+    until("the alarm is raised", || list_alarms()["alarms"].is_array());
+    let alarms = list_alarms();
     assert_eq!(alarms["alarms"][0]["alarm"], "CORRUPT");
     assert_eq!(alarms["alarms"][0]["memberID"], cluster.id(odd).to_string());
     assert_eq!(alarms["alarms"].as_array().map(Vec::len), Some(1));
