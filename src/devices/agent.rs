@@ -1,6 +1,8 @@
-//! The task that runs the controller: it executes the effects, and reports back what the hardware and the cluster do.
+//! The task that runs the controller. It executes the controller's effects, and feeds it events from the hardware and
+//! the cluster.
 //!
-//! It makes no decisions, and it never waits for one thing. Everything that takes time is a job that runs beside the loop.
+//! The agent makes no decisions, and never blocks on a single operation. Slow work runs as jobs, concurrently with its
+//! loop.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,10 +36,10 @@ use crate::{
     types::{Bugs, scaled},
 };
 
-/// The state of a device disappears this long after its board.
+/// The state keys of a device expire this long after its board goes offline.
 const LEASE_TTL: Duration = Duration::from_secs(60);
 
-/// The most local commands that wait for their result.
+/// The maximum number of local commands that wait for their result.
 const WAITING_MAX: usize = 1024;
 
 const WIRES_ONLY: &str = "its board is cut off from the cluster, and `when-cut-off` lets it obey only wires";
@@ -90,12 +92,12 @@ struct Clients {
     has_stopped: bool,
 }
 
-/// The state of pigpio's protocol.
+/// The state that the agent keeps for pigpio clients.
 #[derive(Default)]
 pub(super) struct Pins {
     pub(super) listeners: Vec<Sender<Levels>>,
     pub(super) levels: Levels,
-    /// By the numbers of their lines.
+    /// By line number.
     pub(super) usages: BTreeMap<u32, Usage>,
 }
 
@@ -167,7 +169,7 @@ impl Agent {
         }
     }
 
-    /// A board without schedules does not look at the clock.
+    /// Passes the time of day to the controller. A board without schedules does not check its clock.
     fn read_clock(&mut self) {
         if !self.controller.has_schedules() {
             self.clock.stop(&self.cluster);
@@ -302,7 +304,8 @@ impl Agent {
         let clock_check = self.clock.check_at.filter(|_| self.controller.has_schedules());
         let wakeup = self.controller.next_wakeup().into_iter().chain(clock_check).min();
         let wakeup = wakeup.and_then(|at| self.started.checked_add(at));
-        // The quorum comes first, because it tells how old the changes of keys are. Timers are checked after every event.
+        // The quorum is checked first, because it determines whether key changes count as late. Timers are checked
+        // after every event.
         let from_cluster = or(quorum, or(synced, changed));
         // Neither a busy line nor a busy cluster may starve the other.
         or(job, or(race(from_cluster, race(asked, sensed)), then(moment(wakeup), |_, _, ()| ()))).await
@@ -356,7 +359,7 @@ impl Agent {
         self.clients.stopping = Some(stopped);
     }
 
-    /// Tells the other parts of this process what has changed.
+    /// Notifies the other parts of this process of changes.
     fn notify(&mut self, requests: &Requests) {
         requests.reported.update(|old| super::Reported { bytes: self.controller.written_bytes(), ..old });
         self.tell_listeners();

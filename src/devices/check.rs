@@ -1,4 +1,6 @@
-//! Looks for the hardware and the programs that the settings name. Nothing is taken or switched, so a server may use them meanwhile.
+//! Checks that the hardware and the programs in the config exist.
+//!
+//! The check does not claim or switch anything, so it is safe while a server is using the devices.
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt as _, path::Path};
 
@@ -7,7 +9,7 @@ use super::{
     settings::{Kind, Sensor, Settings, Source},
 };
 
-/// What the devices need and this machine does not have: a sentence each.
+/// Returns one message for each problem that would keep a device from working on this machine.
 pub fn check_hardware(settings: &Settings) -> Vec<String> {
     let hardware = Hardware::new(&settings.chips);
     let mut faults = Vec::new();
@@ -31,7 +33,7 @@ pub fn check_hardware(settings: &Settings) -> Vec<String> {
         };
         let place = found.map_err(|fault| faults.push(format!("device {name}: {fault}"))).ok().flatten();
         let (own, other) = (&device.line, place.and_then(|place| places.insert(place, (name, &device.line))));
-        // Reading the config reports it if both are written in the same way.
+        // If both devices spell the line the same way, the config parser already reports the conflict.
         if let Some((other, line)) = other.filter(|(_, line)| line != own) {
             faults.push(format!(
                 "devices {other} and {name} have the same line: {line} is {own}. Only one of them can work"
@@ -41,7 +43,7 @@ pub fn check_hardware(settings: &Settings) -> Vec<String> {
     faults
 }
 
-/// A file has no place on a chip, so this never returns one.
+/// Checks a sensor file or a program. On success it returns `None`, because a file has no position on a chip.
 fn check_file(path: &Path, is_program: bool) -> Result<Option<String>, String> {
     let (file, verb) = (path.display(), if is_program { "run" } else { "read" });
     let about = fs::metadata(path).map_err(|error| format!("{file} cannot be {verb}: {error}"))?;

@@ -1,7 +1,7 @@
 //! Decides whether schedules may trust the system clock.
 //!
-//! A board without a real-time clock (RTC) starts with the time of its last shutdown, which looks plausible and may be days old. So the
-//! clock counts only once NTP has synchronized it, or if an RTC shows the same time.
+//! A board without a real-time clock (RTC) starts with the time of its last shutdown, which looks plausible and may be
+//! days old. So the clock counts only once NTP has synchronized it, or if an RTC shows the same time.
 
 use std::{
     fs,
@@ -32,7 +32,7 @@ const UNSYNCHRONIZED_ERROR_US: i32 = 16_000_000;
 
 pub(super) struct Clock {
     location: Option<Location>,
-    /// A clock that was right stays right until the next boot.
+    /// Once the clock has been confirmed, it stays trusted until the next boot.
     is_trusted: bool,
     /// `None`: the first check has not finished.
     zone: Option<TimeZone>,
@@ -97,7 +97,7 @@ impl Clock {
         ));
     }
 
-    /// The board has no schedules any more.
+    /// Stops the checks, because the board no longer has schedules.
     pub(super) fn stop(&mut self, cluster: &Cluster) {
         if self.zone.take().is_some() {
             self.check_at = self.check_at.and(Some(Duration::ZERO));
@@ -106,8 +106,8 @@ impl Clock {
     }
 }
 
-/// Looks for systemd-timesyncd's mark, and for an RTC that shows the system's time. An RTC that has lost its power cannot be read, or
-/// starts in 1970 or 2000.
+/// Looks for systemd-timesyncd's marker file, or for an RTC that agrees with the system clock. An RTC that has lost
+/// power is unreadable, or restarts in 1970 or 2000.
 fn is_confirmed(root: &Path) -> bool {
     let agrees = |rtc: fs::DirEntry| {
         let rtc_s: u64 = fs::read_to_string(rtc.path().join("since_epoch")).ok()?.trim().parse().ok()?;
@@ -117,7 +117,8 @@ fn is_confirmed(root: &Path) -> bool {
     root.join("run/systemd/timesync/synchronized").exists() || rtcs.any(|rtc| agrees(rtc) == Some(true))
 }
 
-/// Asks the kernel, which chrony and ntpd inform too. The packaged unit forbids that call, so systemd-timedated makes it instead.
+/// Queries the kernel's synchronization status, which chrony and ntpd also set. The packaged systemd unit forbids that
+/// system call, so the fallback is to query systemd-timedated.
 async fn is_synchronized() -> bool {
     let ask_systemd = async {
         let service = "org.freedesktop.timedate1";

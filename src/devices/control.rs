@@ -31,7 +31,7 @@ const EARLIER_MAX: usize = 8;
 
 const NO_TIMERS: &str = "which has no timed commands or pulses. Upgrade it first";
 
-/// What a device is to do.
+/// A command for a device of any board.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     Act(Action),
@@ -51,7 +51,7 @@ pub enum When {
     Back,
 }
 
-/// A command for another board, as it is written.
+/// A command that is about to be written to the keys of another board's device.
 struct Outgoing<'a> {
     device: &'a DeviceName,
     text: &'a str,
@@ -89,7 +89,8 @@ impl View {
     ) -> Result<Done, Failure> {
         let own = self.own().filter(|_| device.board == self.cluster().name());
         let (own, order) = match (own, command) {
-            // `set` tells what a free line is after a restart, so that command always goes through the cluster.
+            // After a restart, the board reads a free line's direction from `set`. So `Input` always goes through the
+            // cluster.
             (None, _) | (_, Command::Input(_)) => {
                 return self.command_remotely(device, command, &by.name, when).await;
             }
@@ -181,7 +182,8 @@ impl View {
         let may_lease = !matches!(command, Command::Input(_));
         let delivery = match when {
             _ if may_lease && claims => Delivery::Claimed,
-            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of its command expires.
+            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of its command
+            // expires.
             When::Now if may_lease && house.acknowledges(board) => Delivery::Leased,
             When::Now => Delivery::Plain,
             When::Back => Delivery::Waiting,
@@ -290,12 +292,13 @@ impl View {
             (None, Part::Reason) => None,
             (None, _) => Some(delete(KeyRange::single(device.key(part)))),
         };
-        // `reason` comes first, so that the board does not take a command that it has executed for a new one.
+        // `reason` is written too, and first, so that the board does not mistake an executed command for a new one.
         let operations = [Part::Reason, Part::Asked, Part::Set].iter().filter_map(operation).collect();
         self.replace(&device.key(&Part::Set), revision, operations).await
     }
 
-    /// The last command without a lease before this revision. It has a reason if the board has acknowledged it.
+    /// Returns the keys of the last unleased command before this revision. They include `reason` if the board
+    /// acknowledged it.
     async fn earlier(&self, device: &DeviceName, revision: Revision) -> Result<BTreeMap<Part, Bytes>, Error> {
         let mut at = revision;
         for _ in 0..EARLIER_MAX {

@@ -1,12 +1,13 @@
-//! What names a board or device that does not exist: wires and accesses that were left behind.
+//! Finds dangling references: wires and access tokens that name a board or device that does not exist.
 //!
-//! A board that is away is no reason, because its list says what it has. Boards whose lists do not say it are taken to have everything.
+//! An offline board causes no warnings, because its list still names its devices. If a board's list does not name its
+//! devices, any device is assumed to exist on that board.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::device::{BoardList, DEVICES, DeviceName, Part};
 
-/// All boards that have a list, with the names of their devices. `None`: its list does not say them.
+/// The device names of each board that has a list. `None`: the list does not name its devices.
 pub type Boards = BTreeMap<String, Option<BTreeSet<String>>>;
 
 /// The names of the devices in a list, for `Boards`.
@@ -14,7 +15,8 @@ pub fn names(list: &BoardList) -> Option<BTreeSet<String>> {
     list.devices.as_ref().map(|devices| devices.keys().cloned().collect())
 }
 
-/// The wires that switch nothing, or that nothing switches: a sentence for each, with what to do. A wire is an output with its input.
+/// Returns a message with a suggested fix for each wire that has a missing end. Each wire is given as
+/// `(output, input)`.
 pub fn wires<'a>(
     wires: impl IntoIterator<Item = (&'a DeviceName, &'a DeviceName)>,
     boards: &Boards,
@@ -30,8 +32,8 @@ pub fn wires<'a>(
     wires.into_iter().filter_map(sentence).collect()
 }
 
-/// The accesses that are meant for a board or device that does not exist: a sentence for each, with what to do. An access is a name with
-/// the prefix of the keys that it is for.
+/// Returns a message with a suggested fix for each access token whose prefix names a missing board or device. Each
+/// token is given as `(name, key prefix)`.
 pub fn accesses<'a>(accesses: impl IntoIterator<Item = (&'a str, &'a str)>, boards: &Boards) -> Vec<String> {
     let sentence = |(name, prefix): (&str, &str)| {
         let missing = missing_below(prefix.strip_prefix(DEVICES)?, boards)?;
@@ -51,7 +53,7 @@ fn missing(device: &DeviceName, boards: &Boards) -> Option<String> {
     }
 }
 
-/// `path` may end within a name: an access to `devices/kit` is one to the kitchen.
+/// `path` may end in the middle of a name. For example, the prefix `devices/kit` matches the board `kitchen`.
 fn missing_below(path: &str, boards: &Boards) -> Option<String> {
     let Some((board, rest)) = path.split_once('/') else {
         return (!boards.keys().any(|board| board.starts_with(path))).then(|| no_board(path));

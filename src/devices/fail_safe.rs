@@ -18,7 +18,7 @@ pub fn drive_to_safe_levels(settings: &Settings, data_dir: &Path) -> Vec<(String
     let is_needed = |(name, device): &(&String, &Device)| {
         let saved = live.outputs.get(*name);
         let is_timed = saved.is_some_and(|saved| saved.timed);
-        // A program that must not run without need is left alone if its output is known to be safe.
+        // With `run-at-startup = false`, the program is not run if its output is known to be safe already.
         let is_safe = saved.is_some_and(|saved| saved.level() == device.rules.safe_level());
         is_timed || device.rules.is_guarded() && (device.rules.runs_at_startup || !is_safe)
     };

@@ -1,10 +1,10 @@
-//! The device that people mean.
+//! Resolves a name that a user has typed to a device or a free line.
 
 use super::names::{device_name, line_of_pin};
 use crate::device::{DeviceName, Overview};
 
-/// Finds a device by its name, by its name in another letter case, or by its line; then a free line. An exact name always wins. A board is
-/// also found by the name of its host. The error is a sentence.
+/// Looks for a device by exact name, then by name in any letter case, then by line. Finally it looks for a free line. A
+/// board can also be given by its hostname. The error is a message for the user.
 pub fn find(given: &str, overview: &Overview) -> Result<DeviceName, String> {
     let wanted = device_name(given)?;
     let board = board(&wanted.board, overview).ok_or_else(|| {
@@ -77,7 +77,7 @@ mod tests {
             ("corridor/lamp", "Kitchen/lamp"),
             ("kitchen/pin11", "Kitchen/Lamp"),
             ("kitchen/gpio6", "Kitchen/lamp"),
-            // A device may have the name of another one's line.
+            // A device's name may look like the name of a line.
             ("kitchen/GPIO4", "Kitchen/GPIO4"),
             ("hall/gpio17", "hall/bell"),
         ] {

@@ -1,4 +1,6 @@
-//! How other parts of this process use the devices: requests to the agent, which carries out each at once.
+//! The interface through which other parts of this process use this board's devices.
+//!
+//! A `Handle` sends requests to the agent, which executes each request immediately.
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -11,21 +13,21 @@ use crate::{
     types::Error,
 };
 
-/// Requests that wait. Each client waits for its answer, so these are as many as clients at one moment.
+/// The capacity of the request queue. Each client waits for its response, so this counts concurrent clients.
 const REQUESTS_MAX: usize = 64;
 
 /// How long a shutdown waits for programs and files. systemd kills the process after 90 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// What the agent is to do. It passes the time.
+/// A closure for the agent to run. The agent passes in its current time.
 pub(super) type Request = Box<dyn FnOnce(&mut Agent, Duration)>;
 
-/// What gives a command.
+/// The sender of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client {
-    /// As `State::by` names it.
+    /// The name that appears in `State::by`.
     pub name: String,
-    /// It runs on this board.
+    /// The client runs on this board.
     pub is_here: bool,
 }
 
@@ -34,11 +36,11 @@ pub struct Client {
 pub enum Order {
     Act(Action),
     Toggle,
-    /// Presses a simulated input, or ends that.
+    /// Presses (`true`) or releases (`false`) a simulated input.
     Press(bool),
 }
 
-/// What a device has after a command.
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
     pub state: String,
@@ -76,31 +78,31 @@ impl Failure {
     }
 }
 
-/// What programs do with a line by its number, as `GPIO17` is 17.
+/// An operation of a pigpio client on a line. Lines are given by number, so 17 means `GPIO17`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PinCall {
-    /// 1: the settings keep it an output.
+    /// Returns 1 if the config forces the line to remain an output.
     MakeInput(u32),
     MakeOutput(u32),
-    /// 1: it is an output.
+    /// Returns 1 if the line is an output.
     IsOutput(u32),
     Pull(u32, Bias),
     /// Ignores changes that last for less than this many microseconds.
     Filter(u32, u32),
-    /// 1: it is on.
+    /// Returns 1 if the line is on.
     Read(u32),
     Write(u32, Level),
-    /// All that are on, as `Levels`.
+    /// Returns the lines that are on, as `Levels`.
     Levels,
-    /// Pulses that take this share of the period.
+    /// Starts PWM with this duty cycle.
     SetShare(u32, Level),
-    /// That share in millionths.
+    /// Returns the duty cycle in millionths.
     Share(u32),
-    /// Pulses of this length for a servo. Zero ends them.
+    /// Starts servo pulses of this width. Zero stops them.
     SetServo(u32, Duration),
-    /// Their length in microseconds.
+    /// Returns the servo pulse width in microseconds.
     Servo(u32),
-    /// The frequency of `SetShare` in hertz. The answer is the one that the line has now.
+    /// Sets the PWM frequency in hertz. Returns the frequency that the line has afterwards.
     SetFrequency(u32, u32),
     Frequency(u32),
 }
@@ -109,16 +111,16 @@ pub enum PinCall {
 pub enum PinError {
     /// The board has no such line.
     Missing,
-    /// Another program has the line, or the settings do not allow this, or it has no levels between off and on.
+    /// Another program holds the line, the config forbids the operation, or the line can only be on or off.
     Refused,
-    /// The line has no pulses of this kind.
+    /// The line is not sending this kind of pulses (PWM or servo).
     NoPulses,
 }
 
-/// The levels of the first 32 lines: bit 17 is GPIO17. Lines that are no devices have zeros.
+/// A bit mask of the first 32 lines: bit 17 is GPIO17. The bit is zero for a line that no device uses.
 pub type Levels = u32;
 
-/// What the reports of this board have written into the log since its start, and what they may write in a day.
+/// The bytes that this board's reports have written to the WAL since the start, and their daily budget.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reported {
     pub bytes: u64,
@@ -144,8 +146,8 @@ impl Handle {
         (Handle { requests, reported: reported.clone() }, Requests { receiver, reported })
     }
 
-    /// Executes a command for a device of this board, with or without a quorum. It succeeds once the hardware has the level, and the
-    /// command would survive a power cut.
+    /// Executes a command for a device of this board, with or without a quorum. It succeeds once the hardware has the
+    /// level, and the command would survive a power cut.
     pub async fn order(&self, name: &str, order: Order, by: &Client) -> Result<Done, Failure> {
         let (name, by) = (name.to_owned(), by.clone());
         let order = move |agent: &mut Agent, now, reply| agent.order(now, &name, order, &by, reply);
@@ -161,12 +163,12 @@ impl Handle {
         }
     }
 
-    /// The devices as they are at this moment, whether the cluster knows it or not.
+    /// Returns the current state of this board's devices, including changes that the cluster does not have yet.
     pub async fn reports(&self) -> BTreeMap<String, Report> {
         self.ask(|agent, now| agent.controller.reports(now)).await.unwrap_or_default()
     }
 
-    /// Is told whenever `reports` has something new, but not what.
+    /// Returns a channel that signals each change of `reports`. The signal does not say what has changed.
     pub async fn changes(&self) -> Receiver<()> {
         self.begin(1, |agent, _, follower| agent.follow(follower)).await
     }
@@ -175,7 +177,7 @@ impl Handle {
         self.ask(move |agent, now| agent.pin(now, call)).await.unwrap_or(Err(PinError::Refused))
     }
 
-    /// Tells of all changes from now on. One that does not keep up misses the oldest.
+    /// Returns a channel with the current levels and all later changes. A slow receiver loses the oldest changes.
     pub async fn listen(&self, changes_max: usize) -> Receiver<Levels> {
         let begin = |agent: &mut Agent, _, listener: Sender<Levels>| {
             let _ = listener.try_send(agent.pins.levels);
@@ -188,13 +190,13 @@ impl Handle {
         self.reported.get()
     }
 
-    /// `None`: the agent has ended.
+    /// Runs `work` on the agent and returns its result, or `None` if the agent has stopped.
     async fn ask<T: 'static>(&self, work: impl FnOnce(&mut Agent, Duration) -> T + 'static) -> Option<T> {
         let answer = |agent: &mut Agent, now, reply: Sender<T>| _ = reply.try_send(work(agent, now));
         self.begin(1, answer).await.recv().await.ok()
     }
 
-    /// Gives the agent the other end of a channel, which is closed once the agent has ended.
+    /// Creates a channel and runs `work` on the agent with the sender. The channel closes when the agent stops.
     async fn begin<T: 'static>(
         &self,
         values_max: usize,

@@ -68,7 +68,7 @@ impl Lines {
         self.inputs.retain(|(other, _)| other != name);
     }
 
-    /// Returns the next change of an input, or the next device whose line is gone.
+    /// Returns the next change of an input, or the next device that has lost its line.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<(String, io::Result<Change>)> {
         for at in 0..self.inputs.len() {
             if let Poll::Ready(change) = self.inputs[at].1.poll_change(context) {

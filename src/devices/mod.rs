@@ -1,4 +1,5 @@
-//! The I/O of devices: hardware, programs, files and the cluster. `solder::device` has the keys and makes the decisions.
+//! The I/O of devices: hardware, programs, files and the cluster. `solder::device` has the keys and makes the
+//! decisions.
 //!
 //! ```text
 //!   keys, edges, local commands, time --> agent --> Controller --> drivers, files, transactions

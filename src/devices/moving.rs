@@ -1,7 +1,8 @@
 //! Moves the keys of renamed devices to their new names.
 //!
-//! The board starts with the keys as they will be. It moves them in the cluster before its first report, because that report replaces
-//! the list that tells which line each device had.
+//! At startup, the controller receives the keys as if they had already been moved. The board then moves them in the
+//! cluster before its first report. The order matters, because that report replaces the list that records which line
+//! each device had.
 
 use std::{
     cell::Cell,

@@ -1,11 +1,11 @@
-//! Names of devices and lines as people write them.
+//! Parses and validates the device names and line names that users type.
 
 use crate::{
     device::{DEVICES, DeviceName},
     input,
 };
 
-/// Reads `kitchen/lamp`. The error is a sentence.
+/// Parses `kitchen/lamp`. The error is a message for the user.
 pub fn device_name(given: &str) -> Result<DeviceName, String> {
     let text = input::bare(given);
     DeviceName::exact(text.strip_prefix(DEVICES).unwrap_or(text)).ok_or_else(|| {
@@ -13,13 +13,14 @@ pub fn device_name(given: &str) -> Result<DeviceName, String> {
     })
 }
 
-/// The pins of GPIO0 to GPIO27, among the 40 of a Raspberry Pi and of boards that copy it. The others are power and ground.
+/// The pin numbers of GPIO0 to GPIO27 on the 40-pin header of a Raspberry Pi or a compatible board. The remaining pins
+/// are power and ground.
 const PINS: [u8; 28] = [
     27, 28, 3, 5, 7, 29, 31, 26, 24, 21, 19, 23, 32, 33, 8, 10, 36, 11, 12, 35, 38, 40, 15, 16, 18, 22, 37,
     13,
 ];
 
-/// `pin11` is `GPIO17`; other names stay as they are, but for the letter case of `gpio17`.
+/// Converts `pin11` and `gpio17` to `GPIO17`. Other names are returned unchanged.
 pub fn line_of_pin(name: &str) -> Result<String, String> {
     let name = input::bare(name);
     let lower = name.to_ascii_lowercase();

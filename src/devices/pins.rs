@@ -1,7 +1,7 @@
-//! Lines by their numbers, for programs that know no devices.
+//! Executes the calls of pigpio clients, which address lines by number instead of by device name.
 //!
-//! A line that no device has becomes one under its own name, such as `GPIO17`. A device from the settings keeps its direction and its
-//! rules, whatever a program wants.
+//! A free line becomes a device that is named after the line, such as `GPIO17`. A device from the config keeps its
+//! direction and its rules, regardless of what a client requests.
 
 use std::{
     task::{Context, Poll, Waker},
@@ -15,20 +15,21 @@ use super::{
 };
 use crate::device::Level;
 
-/// As many levels fit into `Levels`.
+/// The number of bits in `Levels`.
 const LINES: u32 = 32;
 
-/// Edges that are taken before one answer: a line may change faster than they are.
+/// The maximum number of edges to process before a call returns. A line may change faster than its edges are processed.
 const EDGES_MAX: usize = 64;
 
 impl Agent {
-    /// The device that has the line.
+    /// Returns the device that uses this line.
     pub(super) fn name_of(&self, line: u32) -> Option<String> {
         let line = format!("GPIO{line}");
         self.devices.iter().find(|(_, device)| device.line == line).map(|(name, _)| name.clone())
     }
 
-    /// Listeners are told of all that has happened before the answer, so that a program can tell earlier edges from later ones.
+    /// Executes a call. Listeners receive all earlier edges before it returns, so a client can distinguish them from
+    /// later edges.
     pub(super) fn pin(&mut self, now: Duration, call: PinCall) -> Result<u32, PinError> {
         let done = self.carry_out_call(now, call);
         self.run_controller();
@@ -85,7 +86,7 @@ impl Agent {
         self.make(line, |device| !device.is_output(), |device| device.kind = Kind::Output(Drive::default()))
     }
 
-    /// Makes an output of the line, if its settings allow that, and returns the device.
+    /// Makes the line an output if the config allows that, and returns the name of its device.
     pub(super) fn output(&mut self, line: u32) -> Result<String, PinError> {
         self.make_output(line)?;
         let name = self.name_of(line).ok_or(PinError::Missing)?;
@@ -94,14 +95,15 @@ impl Agent {
         is_allowed.then_some(name).ok_or(PinError::Refused)
     }
 
-    /// The cluster is told once the program has paused.
+    /// Sets an output. The level is published to the cluster only once the client pauses.
     pub(super) fn switch(&mut self, now: Duration, name: &str, level: Level) -> Result<(), PinError> {
         self.controller.write_pin(now, name, level).map_err(|_| PinError::Refused)?;
         self.run_controller();
         Ok(())
     }
 
-    /// Makes a device of a free line. Changes the device if the condition holds, unless the config defines it.
+    /// Creates a device if the line is free. Then runs `change` on the device if `applies` is true, unless the config
+    /// defines the device.
     fn make(
         &mut self,
         line: u32,
@@ -132,7 +134,7 @@ impl Agent {
         Ok(0)
     }
 
-    /// Tells programs of changes. Those that do not keep up miss the oldest.
+    /// Sends changed levels to the listeners. A slow listener loses the oldest changes.
     pub(super) fn tell_listeners(&mut self) {
         let levels = if self.pins.listeners.is_empty() { self.pins.levels } else { self.levels_now() };
         if levels != self.pins.levels {

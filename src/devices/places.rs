@@ -1,15 +1,17 @@
-//! Which lines the devices of a board have, according to its list.
+//! Determines from a board's list which line each device uses, so that renamed devices can be recognized.
 //!
-//! Lists of released builds name no devices. There the user of a line tells its device, unless the name is so long that the kernel cut it.
+//! The lists of older versions do not include devices. There, the device name is taken from the line's consumer name,
+//! which the kernel truncates if it is too long.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::device::{BoardList, ListedLine};
 
-/// A line, by the label of its chip and its number where they are known, and whether it is an output.
+/// Identifies a device's hardware: its line (as `chip:offset`, if known), and whether it is an output.
 pub(super) type Place = (String, bool);
 
-/// The devices of a list with their places. `known`: names that the board's keys have, among which a name that was cut is found again.
+/// Returns the line of each device in a list. `known` holds the device names in the board's keys, which are used to
+/// complete truncated names.
 pub(super) fn places(list: &BoardList, known: &BTreeSet<String>) -> BTreeMap<String, Place> {
     let listed = list.devices.iter().flatten();
     let listed =
@@ -23,10 +25,10 @@ pub(super) fn places(list: &BoardList, known: &BTreeSet<String>) -> BTreeMap<Str
     places
 }
 
-/// The chip's label and number of a line that has a name: `pinctrl-bcm2711:17`. Other texts stay as they are.
+/// Converts a line name to `chip:offset`, such as `pinctrl-bcm2711:17`. Other texts are returned unchanged.
 pub(super) fn place(list: &BoardList, line: &str) -> String {
     let by_name = || list.lines.iter().find(|one| one.name == line);
-    // Some lines are named after their use, and settings name them by their number.
+    // The kernel names some lines after their function, while configs refer to them by number.
     let number = line.strip_prefix("GPIO").map(|number| format!(":{number}"));
     let is_of = |one: &&ListedLine| {
         number.as_ref().is_some_and(|number| one.place.starts_with("pinctrl-") && one.place.ends_with(number))
@@ -35,9 +37,9 @@ pub(super) fn place(list: &BoardList, line: &str) -> String {
     found.map_or(line, |one| &one.place).to_owned()
 }
 
-/// `None`: the name was cut, and more than one name begins like that, or none.
+/// Completes a name that may be truncated. Returns `None` if no known name or several known names match.
 fn whole(name: &str, known: &BTreeSet<String>) -> Option<String> {
-    // A letter of several bytes is cut as a whole.
+    // Truncation removes a multi-byte character entirely, so a truncated name can be shorter than the limit.
     if name.len() + char::MAX.len_utf8() <= ListedLine::DEVICE_BYTES_MAX || known.contains(name) {
         return Some(name.to_owned());
     }

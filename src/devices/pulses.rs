@@ -1,7 +1,7 @@
-//! PWM and servos by the numbers of their lines, for programs that know no devices.
+//! PWM and servo control for pigpio clients, which address lines by number.
 //!
-//! A device has one level, which is what the cluster sees. Programs speak of pulses: a share of the period, or a length. The channel of
-//! the line, with its period and the limits of its servo, translates between the two.
+//! The cluster sees only a device's level, while clients specify a duty cycle (called "share" here) or a pulse width.
+//! The line's PWM channel converts between the two, using its period and its servo limits.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use super::{
 };
 use crate::device::{Level, controller::Levels};
 
-/// pigpio's frequency, in hertz, of lines for which programs have set none.
+/// pigpio's default PWM frequency, in hertz.
 const FREQUENCY: u32 = 800;
-/// The lowest and the highest frequency that pigpio has.
+/// The lowest and the highest frequency that pigpio supports.
 const FREQUENCIES: (u32, u32) = (5, 40_000);
 
 /// pigpio sends 50 pulses a second to a servo.
 const SERVO_PERIOD: Duration = Duration::from_millis(20);
 
-/// What programs have chosen for a line.
+/// The pulse mode and the period that clients have chosen for a line.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Usage {
     pulses: Pulses,
-    /// The period of `Pulses::Pwm`. `None`: that of the settings.
+    /// The period for `Pulses::Pwm`. `None`: the configured period applies.
     period: Option<Duration>,
 }
 
@@ -45,7 +45,8 @@ impl Agent {
         self.pins.usages.get(&line).copied().unwrap_or_default()
     }
 
-    /// The channel of a line that is used in this way. Each simulated line has one. `None`: the line is only off or on.
+    /// Returns the line's PWM channel, adjusted for `usage`. Every simulated line has a channel. Returns `None` if the
+    /// line can only be on or off.
     fn channel(&self, line: u32, usage: Usage) -> Option<Pwm> {
         let name = self.name_of(line);
         let mut channel = match name.map(|name| &self.devices[&name].kind) {
@@ -64,20 +65,20 @@ impl Agent {
         Some(channel)
     }
 
-    /// Pulses that take this share of the period.
+    /// Starts PWM with this duty cycle.
     pub(super) fn set_share(&mut self, now: Duration, line: u32, share: Level) -> Result<u32, PinError> {
         let usage = Usage { pulses: Pulses::Pwm, ..self.usage(line) };
         let level = match self.channel(line, usage) {
             Some(servo) if servo.pulses.is_some() => servo.level(servo.period.mul_f64(share.fraction())),
             Some(_) => share,
-            // Any output can be off or on all the time.
+            // Duty cycles of 0 % and 100 % work without a PWM channel.
             None if share == Level::OFF || share == Level::ON => share,
             None => return Err(PinError::Refused),
         };
         self.pulse(now, line, usage, level)
     }
 
-    /// The share in millionths.
+    /// Returns the duty cycle in millionths.
     pub(super) fn share(&self, line: u32) -> Result<u32, PinError> {
         let (usage, level) = self.pulses(line, Pulses::Pwm)?;
         let servo = self.channel(line, usage).filter(|channel| channel.pulses.is_some());
@@ -85,21 +86,21 @@ impl Agent {
         Ok((share * f64::from(Level::ON.as_millionths())).round() as u32)
     }
 
-    /// Pulses of this length, which the settings of a servo may limit. Zero ends them.
+    /// Starts servo pulses of this width, clamped to the servo's configured range. Zero stops the pulses.
     pub(super) fn set_servo(&mut self, now: Duration, line: u32, pulse: Duration) -> Result<u32, PinError> {
         let usage = Usage { pulses: Pulses::Servo, ..self.usage(line) };
         let channel = self.channel(line, usage).ok_or(PinError::Refused)?;
         self.pulse(now, line, usage, channel.level(pulse))
     }
 
-    /// The length in microseconds.
+    /// Returns the servo pulse width in microseconds.
     pub(super) fn servo(&self, line: u32) -> Result<u32, PinError> {
         let (usage, level) = self.pulses(line, Pulses::Servo)?;
         let channel = self.channel(line, usage).ok_or(PinError::Refused)?;
         Ok((channel.pulse(level).as_secs_f64() * 1e6).round() as u32)
     }
 
-    /// Sets the frequency of `set_share`, or the nearest that there is, and returns it. The pulses keep their share.
+    /// Sets the PWM frequency to the nearest supported value, and returns that value. The duty cycle is preserved.
     pub(super) fn set_frequency(&mut self, now: Duration, line: u32, hertz: u32) -> Result<u32, PinError> {
         let (lowest, highest) = FREQUENCIES;
         let usage = Usage { period: Some(period(hertz.clamp(lowest, highest))), ..self.usage(line) };
@@ -112,13 +113,13 @@ impl Agent {
         Ok(self.frequency(line))
     }
 
-    /// That of `set_share`, also while the line has the pulses of a servo.
+    /// Returns the frequency that `set_share` uses, even while the line is sending servo pulses.
     pub(super) fn frequency(&self, line: u32) -> u32 {
         let channel = self.channel(line, Usage { pulses: Pulses::Pwm, ..self.usage(line) });
         channel.map_or(FREQUENCY, |channel| (1.0 / channel.period.as_secs_f64()).round() as u32)
     }
 
-    /// The line is only off or on from now on.
+    /// Returns the line to plain on/off use.
     pub(super) fn end_pulses(&mut self, now: Duration, line: u32) -> Result<u32, PinError> {
         let usage = self.usage(line);
         if usage.pulses == Pulses::None {
@@ -130,14 +131,15 @@ impl Agent {
         self.set_usage(now, line, Usage { pulses: Pulses::None, ..usage })
     }
 
-    /// A simulated line has levels between off and on as long as a program uses its pulses.
+    /// Marks a simulated line as dimmable while a client uses PWM or servo pulses on it.
     fn show_levels(&mut self, name: &str, has_levels: bool) {
         if self.lines.has_levels(name) == Some(false) && self.lines.is_simulated() {
             self.controller.set_levels(name, if has_levels { Levels::Dimmable } else { Levels::OnOff });
         }
     }
 
-    /// How programs use the pulses of a line, and its level, which rules and other clients may have changed.
+    /// Returns a line's usage and its current level, which rules or other clients may have changed. Fails unless the
+    /// line sends this kind of pulses.
     fn pulses(&self, line: u32, pulses: Pulses) -> Result<(Usage, Level), PinError> {
         let usage = self.usage(line);
         let name = self.name_of(line).filter(|name| self.devices[name].is_output() && usage.pulses == pulses);
@@ -148,12 +150,13 @@ impl Agent {
     fn pulse(&mut self, now: Duration, line: u32, usage: Usage, level: Level) -> Result<u32, PinError> {
         let name = self.output(line)?;
         self.show_levels(&name, true);
-        // The level comes before the period: a servo rests while its pulse is too short, and would turn if it were too long.
+        // Set the level before the period. A servo rests while its pulse is too short, but would turn if it were too
+        // long.
         self.switch(now, &name, level)?;
         self.set_usage(now, line, usage)
     }
 
-    /// Channels whose period changes begin anew, with their present level.
+    /// Records a line's usage. If the period changes, the channel is reopened at its current level.
     fn set_usage(&mut self, now: Duration, line: u32, usage: Usage) -> Result<u32, PinError> {
         let before = self.usage(line);
         let channels = (self.channel(line, before), self.channel(line, usage));

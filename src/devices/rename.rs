@@ -1,18 +1,21 @@
-//! What becomes of the keys of this board's devices when the board, or a device in its settings, has got another name.
+//! Plans how to move the keys of this board's devices after the board or a device was renamed.
 //!
 //! ```text
-//!   kitchen/lamp  at GPIO17  --name=hall----------------> hall/lamp      the command, the label, and wires to and from it
+//!   kitchen/lamp  at GPIO17  --name=hall----------------> hall/lamp      moves the command, the label and all wires
 //!   hall/lamp     at GPIO17  [devices.light] has GPIO17-> hall/light
 //! ```
 //!
-//! - `devices/<board>` says which line each device had. A device that has the same line and another name is the same device.
-//! - Names may be swapped, or move on in a row: all keys move at once. Where a name is still in use for another line, or was before, it
-//!   cannot be told whether the name has moved or the device: then every name keeps its keys.
-//! - The newest command for a device counts, under whichever of its names it was given.
-//! - The transaction has no effect if any of these keys has changed since they were read: then read them again, and ask again. It
-//!   replaces the lists from which it follows, so it cannot be repeated.
+//! - `devices/<board>` records which line each device had. A device with the same line and a new name is the same
+//!   device.
+//! - Names may be swapped or shifted along a chain, because all keys move atomically.
+//! - A rename is ambiguous if the old name is now used for another line, or the new name was, and that is not part of
+//!   such a swap or chain. Either the name or the device may have moved, so each name keeps its keys.
+//! - A device's newest command wins, under whichever of its names it was sent.
+//! - The transaction has no effect if any of the keys has changed since it was read. The caller must then read the keys
+//!   and plan again.
+//! - The transaction replaces the lists that it was planned from, so it cannot be applied twice.
 //!
-//! Not here: I/O, clocks.
+//! This module does no I/O and reads no clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,41 +35,43 @@ use crate::{
     },
 };
 
-/// Nested transactions may have as many operations as their parent leaves over of `limits::TXN_OPS_MAX`. For more keys than this, the
-/// conditions notice new values and no deletions.
+/// Nested transactions may use only the part of `limits::TXN_OPS_MAX` that their parent leaves. With more keys than
+/// this, the conditions detect new values but not deletions.
 const COMPARES_MAX: usize = 60;
 const OPS_MAX: usize = 60;
 
-/// This board as it starts.
+/// This board's identity and devices at startup.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Start<'a> {
     pub(super) board: &'a str,
     pub(super) member: NodeId,
-    /// The name under which its keys may still be (`Member::former_name`).
+    /// The board's previous name, under which its keys may still be stored (`Member::former_name`).
     pub(super) former_name: Option<&'a str>,
     /// The names of the other members.
     pub(super) others: &'a BTreeSet<String>,
     pub(super) devices: &'a BTreeMap<String, Device>,
-    /// The newest revision that this board had when it started. Later commands mean the devices as they are called now.
+    /// The newest revision that this board had when it started. Later commands refer to the devices by their current
+    /// names.
     pub(super) revision: Revision,
 }
 
-/// What has been renamed, and what follows from it.
+/// The renames that were detected, and the changes that they require.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Renaming {
-    /// The rows as they will be. The moved ones have their old revisions, and the reports of the last start are among them.
+    /// The rows as they will be after the move. Moved rows keep their old revisions. The reports of the previous run
+    /// are included.
     pub(super) rows: Vec<RevRecord>,
     /// `None`: there is nothing to move.
     pub(super) request: Option<TxnRequest>,
-    /// Devices of this board whose old names are not in use any more, with their new names: for what is kept beside the store.
+    /// Maps old device names that are no longer in use to the new names. This is for files outside the store.
     pub(super) names: BTreeMap<String, String>,
-    /// A sentence for each name that has changed.
+    /// A log message for each changed name.
     pub(super) renamed: Vec<String>,
-    /// A sentence for each name that keeps its keys because it cannot be told to which device they belong.
+    /// A warning for each name whose keys are not moved, because it is unclear which device they belong to.
     pub(super) undecided: Vec<String>,
 }
 
-/// `rows` are all below `devices/`.
+/// Plans the renames. `rows` must all be below `devices/`.
 pub(super) fn rename(start: &Start<'_>, rows: &[RevRecord]) -> Renaming {
     let mut renaming = Renaming::default();
     let moves = Moves::find(start, rows, &mut renaming);
@@ -91,15 +96,16 @@ pub(super) fn rename(start: &Start<'_>, rows: &[RevRecord]) -> Renaming {
     renaming
 }
 
-/// Devices that have another name now: by the board below which their keys are. The present board is there in any case.
+/// Maps old device names to new names, grouped by the board name under which the keys are stored. The current board
+/// name always has an entry.
 struct Moves<'a> {
     start: &'a Start<'a>,
     names: BTreeMap<&'a str, BTreeMap<String, String>>,
-    /// The lists of these boards, as far as they are there.
+    /// The lists stored under those board names, if they exist.
     lists: BTreeMap<&'a str, (&'a RevRecord, BoardList)>,
 }
 
-/// The rows by the keys that they will have.
+/// The rows, indexed by their keys after the move.
 type After<'a> = BTreeMap<Bytes, &'a RevRecord>;
 
 impl<'a> Moves<'a> {
@@ -109,7 +115,7 @@ impl<'a> Moves<'a> {
         let mut lists: BTreeMap<&str, (&RevRecord, BoardList)> = lists.collect();
         let member = start.member.to_string();
         let is_ours = |board: &str| match lists.get(board).map_or("", |(_, list)| &list.member) {
-            // The list is of a released build, or missing.
+            // The list was written by an older version, or is missing.
             "" => board == start.board || start.former_name == Some(board),
             other => other == member,
         };
@@ -142,7 +148,7 @@ impl<'a> Moves<'a> {
         moves
     }
 
-    /// The devices of this list that have another name now.
+    /// Returns the old and new names of the renamed devices in this list.
     fn of_board(
         &self,
         board: &str,
@@ -192,7 +198,7 @@ impl<'a> Moves<'a> {
         device.board == self.start.board && self.start.devices.contains_key(&device.name)
     }
 
-    /// The present name of a device, in a key that was written in revision `changed`.
+    /// Returns the current name of a device that appears in a key written in revision `changed`.
     fn now(&self, device: &DeviceName, changed: Revision) -> DeviceName {
         let Some(names) = self.names.get(&*device.board) else { return device.clone() };
         if changed > self.start.revision && self.is_configured(device) {
@@ -218,7 +224,7 @@ impl<'a> Moves<'a> {
         after
     }
 
-    /// `None`: the row goes.
+    /// Returns the row's key after the move, or `None` if the row is deleted.
     fn new_key(&self, row: &RevRecord, commanded: &BTreeMap<DeviceName, DeviceName>) -> Option<Bytes> {
         let Some((device, part)) = DeviceName::of_key(&row.key) else {
             let is_former = |board| board != self.start.board && self.names.contains_key(board);
@@ -232,7 +238,7 @@ impl<'a> Moves<'a> {
             Part::Saved if has_count(row) => Some(now.key(&part)),
             // The board restores a renamed output from `set`, or from its own files.
             Part::Saved => (now == device).then(|| row.key.clone()),
-            // The others say what `set` is.
+            // `reason`, `asked` and `info` describe `set`, so they follow it.
             Part::Set | Part::Reason | Part::Asked | Part::Info => match commanded.get(&now) {
                 Some(newest) => (*newest == device).then(|| now.key(&part)),
                 None => (now == device).then(|| row.key.clone()),
@@ -243,14 +249,14 @@ impl<'a> Moves<'a> {
         }
     }
 
-    /// The list from which the board's new one is made.
+    /// Returns the stored list on which the board's new list is based.
     fn list(&self) -> Option<(&'a RevRecord, &BoardList)> {
         let known = self.lists.get(self.start.board).or_else(|| self.lists.values().next());
         known.map(|(row, list)| (*row, list))
     }
 
-    /// `devices/<board>` until the board's first report: it has the devices as they are called now, so that nothing is moved twice.
-    /// Those that were removed stay in it, because the board still has to remove their keys.
+    /// Returns the value that `devices/<board>` has until the board's first report. It uses the new device names, so
+    /// that nothing is moved twice. Removed devices stay listed, because the board still has to delete their keys.
     fn own_list(&self) -> BoardList {
         let list = self.list().map(|(_, list)| list.clone()).unwrap_or_default();
         let is_renamed = |name: &String| self.names.values().any(|names| names.contains_key(name));
@@ -266,7 +272,7 @@ impl<'a> Moves<'a> {
     fn request(&self, rows: &[RevRecord], after: &After<'_>, list: Bytes) -> TxnRequest {
         let own = self.start.board;
         let is_there = |key: &&Bytes| rows.iter().any(|row| row.key == **key);
-        // In this order, a reason comes before its `set`, as in reports.
+        // Sorted by key, `reason` is written before `set`, as in reports.
         let mut puts = BTreeMap::from([(BoardList::key(own), list)]);
         let mut gone =
             BTreeSet::from_iter(rows.iter().map(|row| &row.key).filter(|key| !after.contains_key(*key)));
@@ -276,11 +282,12 @@ impl<'a> Moves<'a> {
                 Part::Wire(_) | Part::Label | Part::Schedule | Part::Saved => {
                     drop(puts.insert(key.clone(), row.value.clone()))
                 }
-                // A command with a time limit has had its time. The board writes what came of it.
+                // A leased command is too old by now, so it is dropped. The board writes the resulting level.
                 Part::Set if !row.lease.is_none() => gone.extend(Some(key).filter(is_there)),
                 Part::Set => {
-                    // With a reason of the same revision, the board takes `set` for its own: it has begun with that command already.
-                    // After a crash, its store may have lacked a command that it had executed. That one has been acknowledged.
+                    // Writing `reason` in the same revision marks `set` as acknowledged. That is right if the board
+                    // started with this command. It is also right if the command was acknowledged but missing from the
+                    // board's store after a crash.
                     let reason = after.get(&device.key(&Part::Reason));
                     let is_acknowledged = reason.is_some_and(|reason| reason.rev.main >= row.rev.main);
                     if row.rev.main <= self.start.revision || is_acknowledged {
@@ -292,7 +299,7 @@ impl<'a> Moves<'a> {
                 _ => {}
             }
         }
-        // What is left of a former board goes as a whole.
+        // Delete all remaining keys under a former board name with one range.
         let former =
             Vec::from_iter(self.names.keys().filter(|board| **board != own).map(|board| below(board)));
         gone.retain(|key| !puts.contains_key(*key) && !former.iter().any(|range| range.contains(key)));
@@ -306,7 +313,7 @@ impl<'a> Moves<'a> {
         TxnRequest { compare: self.conditions(rows, after), success, failure: Vec::new() }
     }
 
-    /// Everything is as it was read.
+    /// Returns conditions that hold only if the keys have not changed since they were read.
     fn conditions(&self, rows: &[RevRecord], after: &After<'_>) -> Vec<Compare> {
         let newest = rows.iter().map(|row| row.rev.main).max().unwrap_or_default();
         let compare = |range, result, revision| Compare { range, result, value: CompareValue::Mod(revision) };
@@ -329,7 +336,7 @@ impl<'a> Moves<'a> {
     }
 }
 
-/// Places that two devices have tell nothing.
+/// Indexes devices by line. Omits lines that several devices share, because they identify no device.
 fn by_place(devices: impl IntoIterator<Item = (String, Place)>) -> BTreeMap<Place, String> {
     let devices = Vec::from_iter(devices);
     let is_unique = |place: &Place| devices.iter().filter(|(_, other)| other == place).count() == 1;
@@ -424,7 +431,7 @@ mod tests {
             })
         }
 
-        /// False: a condition does not hold.
+        /// Applies a transaction. Returns false if one of its conditions fails.
         fn carry_out(&mut self, request: &TxnRequest) -> bool {
             assert_eq!(check(&Command::Txn(request.clone())), Ok(()));
             let holds = request.compare.iter().all(|compare| self.holds(compare));
@@ -479,7 +486,7 @@ mod tests {
         text.split(' ').filter(|text| !text.is_empty()).map(device).collect()
     }
 
-    /// The list of a board with these devices, as this build writes it, or as 0.1 did.
+    /// Returns the list of a board with these devices. Without `member`, it has the format of version 0.1.
     fn list(text: &str, member: Option<NodeId>) -> String {
         let devices = devices(text);
         let line = |(name, device): (&String, &Device)| {
@@ -515,8 +522,8 @@ mod tests {
         rename(&Start { board, member: ME, former_name, others: &others, devices: &devices, revision }, rows)
     }
 
-    /// The start of a board and its transaction, which nothing disturbs. The rows that it begins with are those that the cluster gets,
-    /// and a second start changes nothing.
+    /// Simulates a board's startup and its transaction, without concurrent writes. Checks that the board starts with
+    /// the same rows that the cluster gets, and that a second startup changes nothing.
     fn settle(case: &Case<'_>, cluster: &mut Cluster) -> Renaming {
         let first = renaming(case, &cluster.rows(), cluster.revision);
         let Some(request) = &first.request else { return first };
@@ -554,10 +561,10 @@ mod tests {
                  hall/lamp/wire/attic/button=follow hall/lamp/wire/hall/button=toggle"
             );
             assert_eq!((moved.renamed.len(), moved.undecided.len()), (1, 0), "{moved:?}");
-            // The board has carried out that command already: the reason tells it so.
+            // The revision of `reason` shows that the board has already executed the command.
             assert_eq!(cluster.rows["devices/hall/lamp/reason"].0, cluster.rows["devices/hall/lamp/set"].0);
             assert!(!cluster.rows.contains_key("devices/kitchen"));
-            // A list that names the member needs no other proof.
+            // If the list has the member ID, the former name is not needed.
             assert_eq!(renaming(&HALL, &unnamed.rows(), 99).request.is_some(), member.is_some());
         }
     }
@@ -597,10 +604,10 @@ mod tests {
             ("lamp@17 fan@22", "fan@17 heater@22", "hall/fan/set=1 hall/heater/set=2", 0),
             ("lamp@17 fan@22", "lamp@17 fan@22 new@5", before, 0),
             ("lamp@17 fan@22", "lamp@18 fan@22", before, 0),
-            // The name has moved to a free line, or the device has: who knows.
+            // It is unclear whether the name or the device has moved to a free line.
             ("lamp@17 fan@22", "new@17 lamp@18 fan@22", before, 1),
             ("lamp@17 fan@22", "fan@17", before, 1),
-            // It is another device.
+            // The direction has changed, so this is a different device.
             ("lamp@17 fan@22", "button<17 fan@22", before, 0),
         ] {
             for member in [Some(ME), None] {
@@ -635,7 +642,7 @@ mod tests {
         for (devices, key, expected) in [
             ("light@17 fan@22", "hall/light/set", "hall/fan/set=2 hall/light/set=new"),
             ("light@17 fan@22", "hall/lamp/set", "hall/fan/set=2 hall/light/set=new"),
-            // After the start, the names are today's.
+            // Commands written after startup use the new names.
             ("fan@17 lamp@22", "hall/fan/set", "hall/fan/set=new"),
         ] {
             let (case, mut cluster) = (Case { devices, ..HALL }, cluster.clone());
@@ -645,12 +652,12 @@ mod tests {
             let late = renaming(&case, &cluster.rows(), begun).request.expect("it was renamed");
             assert!(cluster.carry_out(&late));
             assert_eq!(cluster.shown(), expected, "{devices}, {key}");
-            // The board has yet to carry it out, so `set` must not look like its own.
+            // The board has not executed the command yet, so `set` must not look acknowledged.
             let revision =
                 |part: &str| cluster.rows.get(&format!("devices/hall/light/{part}")).map(|row| row.0);
             assert!(revision("set").is_none() || revision("set") != revision("reason"), "{key}");
         }
-        // A wire that was removed meanwhile does not come back.
+        // A wire that was deleted after planning must not be recreated.
         let mut cluster = cluster;
         cluster.put("attic/bell/wire/hall/lamp", "follow");
         let early = renaming(&Case { devices: "light@17 fan@22", ..HALL }, &cluster.rows(), begun);

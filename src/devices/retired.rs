@@ -1,4 +1,5 @@
-//! A board whose settings have no devices any more: its list would let others wait for them.
+//! Cleans up after a board whose config no longer has devices. Otherwise its old list would make other boards wait for
+//! them.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::{
 
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Deletes what this board has published before. Commands and wires stay, because the settings may come back.
+/// Deletes the list and the reports that this board has published. Commands and wires stay, because the devices may be
+/// configured again.
 pub async fn retire(cluster: Cluster) {
     cluster.replayed().await;
     while let Err(error) = step(&cluster).await {
@@ -28,11 +30,11 @@ async fn step(cluster: &Cluster) -> Result<(), Error> {
     let Some(row) = rows.first() else { return Ok(()) };
     let names = BoardList::parse(&row.value).and_then(|list| list.devices).unwrap_or_default().into_keys();
     let keys = |name: String| [Part::State, Part::Info].map(|part| DeviceName::new(&board, &name).key(&part));
-    // More of them end with their lease, after a minute.
+    // Keys beyond the limit expire with their lease after a minute.
     let gone = [key].into_iter().chain(names.flat_map(keys).take(OPS_MAX)).map(KeyRange::single);
     let success = gone.map(delete).collect();
     cluster.txn(TxnRequest { success, ..TxnRequest::default() }).await.map(drop)
 }
 
-/// A transaction is limited.
+/// Keeps the transaction below the limit on operations.
 const OPS_MAX: usize = 100;

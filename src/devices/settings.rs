@@ -1,4 +1,4 @@
-//! The devices of a board, which only its own settings can name.
+//! The configuration of a board's devices. Devices can be configured only on their own board.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf, time::Duration};
 
@@ -16,9 +16,9 @@ pub(super) const FILE_TIME_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub chips: Chips,
-    /// Any line that no other program uses can be driven by its own name, from any board.
+    /// Clients on any board may control any free line, using the line's name as the device name.
     pub is_all: bool,
-    /// What this board's reports may write into the log in a day.
+    /// The number of bytes per day that this board's reports may write to the WAL.
     pub report_bytes_a_day: u64,
     pub devices: BTreeMap<String, Device>,
     /// The socket of the unit that runs programs. `None`: they are children of this process.
@@ -30,7 +30,7 @@ pub struct Settings {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Chips {
-    /// The lines of this board.
+    /// The real lines of this board.
     #[default]
     Kernel,
     /// Lines in memory, for trying things out. Each pair is wired together.
@@ -39,18 +39,18 @@ pub enum Chips {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Device {
-    /// `GPIO17`, or the chip's label with an offset: `pinctrl-bcm2711:17`. For a PWM channel, the line at which it comes out, if the
-    /// settings say so. For other kinds, what is shown in its place.
+    /// `GPIO17`, or a chip's label with an offset: `pinctrl-bcm2711:17`. For a PWM channel, this is its output line if
+    /// the config names one. For other kinds, it is the text to display instead of a line.
     pub line: String,
     /// A low voltage is `on`.
     pub is_active_low: bool,
     pub bias: Bias,
-    /// Of an output.
+    /// Applies only to outputs.
     pub rules: Rules,
     pub kind: Kind,
-    /// Of an input whose pulses are counted.
+    /// Set for an input whose pulses are counted.
     pub counter: Option<CounterSpec>,
-    /// What the device is in Home Assistant.
+    /// The device's class in Home Assistant.
     pub class: String,
 }
 
@@ -59,10 +59,10 @@ pub enum Kind {
     /// Changes that last for less than this time are ignored.
     Input(Duration),
     Output(Drive),
-    /// By its name in `/sys/class/leds`.
+    /// An LED with this name in `/sys/class/leds`.
     Led(String),
     Pwm(Pwm),
-    /// A program is told the level.
+    /// An output that is switched by running a program with the level.
     Command(Program),
     Sensor(Sensor),
 }
@@ -73,11 +73,11 @@ pub struct Pwm {
     pub chip: String,
     pub channel: u32,
     pub period: Duration,
-    /// For a servo: the pulses at 0 and 100 %. `None`: they take as much of the period as the level says.
+    /// For a servo, the pulse widths at 0 % and 100 %. With `None`, the level is the duty cycle.
     pub pulses: Option<(Duration, Duration)>,
 }
 
-/// What has a number to publish.
+/// A device whose state is a number that is read periodically.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sensor {
     pub source: Source,
@@ -85,7 +85,7 @@ pub struct Sensor {
     pub scale: f64,
     /// This is added after scaling.
     pub offset: f64,
-    /// Other values are failed reads.
+    /// A value outside this range counts as a failed read.
     pub plausible: RangeInclusive<f64>,
     pub retries: u32,
     pub unit: String,
@@ -98,7 +98,7 @@ pub struct Sensor {
 pub enum Source {
     /// A file that the kernel or a program updates, or the name of a kernel sensor such as `bme280/temperature`.
     File(PathBuf),
-    /// It prints the number.
+    /// A program that prints the number.
     Program(Program),
 }
 
@@ -122,7 +122,7 @@ pub enum Drive {
 }
 
 impl Device {
-    /// A line without settings of its own.
+    /// Returns a device with default settings.
     pub fn plain(line: &str, kind: Kind) -> Device {
         let (line, bias, rules) = (line.to_owned(), Bias::AsIs, Rules::default());
         Device { line, is_active_low: false, bias, rules, kind, counter: None, class: String::new() }
@@ -167,7 +167,7 @@ impl Device {
         !matches!(self.kind, Kind::Input(_) | Kind::Sensor(_))
     }
 
-    /// Its line is one of a GPIO chip.
+    /// Tells whether the device uses a line of a GPIO chip.
     pub fn has_line(&self) -> bool {
         matches!(self.kind, Kind::Input(_) | Kind::Output(_))
     }

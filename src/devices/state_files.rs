@@ -1,6 +1,6 @@
 //! The two files that hold the state of outputs. `device::controller::saved` explains when they are written.
 //!
-//! `devices.toml` in the data directory is synced. It exists only while the cluster lacks something:
+//! `devices.toml` in the data directory is synced. It exists only while the board has state that the cluster lacks:
 //!
 //! ```toml
 //! format = 1
@@ -10,8 +10,9 @@
 //! version = 4
 //! ```
 //!
-//! `devices.live` is one line of JSON with all outputs. It is in systemd's `RUNTIME_DIRECTORY` if there is one, and otherwise in the data
-//! directory. It is overwritten in place and never synced, so it is valid only until the machine reboots.
+//! `devices.live` is one line of JSON with all outputs. It is in systemd's `RUNTIME_DIRECTORY` if there is one, and
+//! otherwise in the data directory. It is overwritten in place and never synced, so it is valid only until the machine
+//! reboots.
 
 use std::{
     collections::BTreeMap,

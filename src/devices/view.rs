@@ -1,12 +1,12 @@
-//! The devices of all boards, as this server knows them: what keys say of the others, and the agent of its own board.
+//! This server's view of the devices of all boards. Its own devices come from the agent, and all others from the keys.
 //!
 //! ```text
 //!   keys below devices/  --.
-//!   this board's agent   --+--> House --> followers: the page, MQTT, pigpio's protocol
-//!   is there a leader?   --'          \-> `read`: commands
+//!   this board's agent   --+--> House --> followers: the web UI, MQTT, the pigpio server
+//!   is there a leader?   --'          \-> `read`: CLI commands
 //! ```
 //!
-//! Without followers it holds and watches nothing.
+//! While there are no followers (subscribers), the view caches nothing and runs no watch.
 
 use std::{
     cell::{Cell, Ref, RefCell},
@@ -30,10 +30,10 @@ use crate::{
 /// The pause after the keys could not be read.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// How long `read` waits for the majority before it takes this server for cut off.
+/// How long `read` waits for a quorum before it treats this server as cut off.
 const BARRIER: Duration = Duration::from_secs(2);
 
-/// All parts of the server share one.
+/// A handle to the view that all parts of the server share.
 #[derive(Clone)]
 pub struct View(pub(super) Rc<Shared>);
 
@@ -41,26 +41,26 @@ pub(super) struct Shared {
     cluster: Cluster,
     own: Option<Handle>,
     past: Past,
-    /// `None`: it has not been read yet, or nothing follows it.
+    /// The cached registry. `None` before the first read, and while there are no followers.
     house: RefCell<Option<House>>,
     followers: RefCell<Vec<Weak<Pending>>>,
-    /// A follower has come or gone.
+    /// Raised when a follower is added or dropped.
     wake: Signal,
     /// See `control`: the newest lease for commands, and when it was granted.
     pub(super) command_lease: Cell<Option<(LeaseId, Instant)>>,
 }
 
-/// What a follower has not taken yet.
+/// The changes that a follower has not consumed yet.
 #[derive(Default)]
 struct Pending {
     changed: RefCell<Changed>,
-    /// It has got the first list, which may be empty.
+    /// The follower has received its first batch of changes, which may be empty.
     has_begun: Cell<bool>,
     signal: Signal,
 }
 
 impl View {
-    /// `own`: the agent of this board's devices, if it has any.
+    /// `own` is the agent of this board's devices, if the board has any.
     pub fn new(cluster: Cluster, own: Option<Handle>, past: Past) -> View {
         let (house, followers) = Default::default();
         let command_lease = Cell::new(None);
@@ -75,18 +75,20 @@ impl View {
         self.0.own.as_ref()
     }
 
-    /// That of this board's own devices.
+    /// The history of this board's own devices.
     pub fn past(&self) -> &Past {
         &self.0.past
     }
 
-    /// The devices as this server has heard of them.
+    /// Reads the devices from this server's own store, which may be out of date.
     pub async fn look(&self) -> Result<House, Error> {
         self.read_here(self.0.cluster.is_current()).await
     }
 
-    /// The devices as they are now: every change that was acknowledged before is in it, unless this server is cut off from the
-    /// cluster. Then the devices of its own board still are as they are, and the others as they were.
+    /// Reads the devices linearizably, so the result includes every change that was acknowledged before the call.
+    ///
+    /// If this server is cut off from the cluster, its own devices are still current. All others have their last known
+    /// state.
     pub async fn read(&self) -> Result<House, Error> {
         let cluster = &self.0.cluster;
         let is_newest = cluster.is_current() && within(BARRIER, cluster.read_barrier()).await == Some(Ok(()));
@@ -99,7 +101,8 @@ impl View {
         Ok(self.house_of(rows, known, is_current).await)
     }
 
-    /// What the keys and the agent of this board say. `known`: what followers have seen, also of boards that are away since.
+    /// Builds a registry from the keys and this board's agent. `known` is the cached registry, which supplies the last
+    /// seen state of boards that have gone offline.
     async fn house_of(&self, rows: Vec<RevRecord>, known: Option<House>, is_current: bool) -> House {
         let Shared { cluster, own, .. } = &*self.0;
         let new = || House::new(own.as_ref().map(|_| cluster.name()).as_deref());
@@ -122,7 +125,7 @@ impl View {
         house.cut_off(!is_current);
     }
 
-    /// Tells of every change from now on. The first is that of all devices.
+    /// Subscribes to all changes from now on. The first batch of changes includes all devices.
     pub fn follow(&self) -> Follower {
         let pending = Rc::new(Pending::default());
         if let Some(house) = &*self.0.house.borrow() {
@@ -153,7 +156,7 @@ impl View {
         !followers.is_empty()
     }
 
-    /// Returns once the last follower has gone, or once all keys have to be read again.
+    /// Keeps the cache current. Returns when the last follower is dropped, or when all keys must be read again.
     async fn serve(&self) -> Result<(), Error> {
         let Shared { cluster, own, house, wake, .. } = &*self.0;
         cluster.replayed().await;
@@ -211,7 +214,7 @@ fn everything(house: &House) -> Changed {
     }
 }
 
-/// Dropping it ends the interest.
+/// A subscription to device changes. Dropping it unsubscribes.
 pub struct Follower {
     view: View,
     pending: Rc<Pending>,
@@ -229,7 +232,8 @@ impl Follower {
         }
     }
 
-    /// Waits for the first read of all devices. Gives up if their keys cannot be read, so that the caller can still report why.
+    /// Waits for the first read of all devices. Gives up if their keys cannot be read, so that the caller can still
+    /// report why.
     pub async fn loaded(&mut self) -> Changed {
         within(Duration::from_secs(2), self.changed()).await.unwrap_or_default()
     }
@@ -239,7 +243,7 @@ impl Follower {
         self.pending.changed.take()
     }
 
-    /// All devices as they are now. Not to be held while something is awaited. `None`: nothing has been read yet.
+    /// Borrows the current registry, or returns `None` before the first read. Do not hold the borrow across an `await`.
     pub fn house(&self) -> Option<Ref<'_, House>> {
         Ref::filter_map(self.view.0.house.borrow(), Option::as_ref).ok()
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Level;
 use crate::input;
 
-/// The most characters of a client's value that an error message repeats.
+/// The maximum number of characters of a client's value that an error message quotes.
 const SHOWN_CHARS_MAX: usize = 40;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]

@@ -32,7 +32,7 @@ pub enum Rule {
     Schedule(Vec<Window>),
 }
 
-/// Switches on beyond `start`, and off again at `end`.
+/// Switches the output on when a sensor's value passes `start`, and off again when the value returns to `end`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Threshold {
     pub is_below: bool,
@@ -56,7 +56,7 @@ pub struct Gate {
 pub struct Progress {
     /// `on` or `off`.
     pub wants: String,
-    /// The time or the sensor value of its next change. Empty: none is in sight.
+    /// The time or the sensor value of its next change. Empty if no change is expected.
     pub until: String,
     /// Why it cannot work, or why the output has another level.
     pub note: String,

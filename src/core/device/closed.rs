@@ -1,14 +1,19 @@
-//! The keys below `devices/` that clients with limits may not write, because Solder acts on them as on the word of a board.
+//! Protects the keys below `devices/` that only boards may write. These keys are called *closed*.
+//!
+//! Solder trusts a closed key to hold what a board has reported, so clients with limited permissions may not change it.
 //!
 //! | key | written by |
 //! |---|---|
 //! | `set`, `press`, `label`, `schedule`, `wire/..` | clients |
-//! | all others | the device's board; a wire switches by them, and Home Assistant and the page show them |
+//! | all others | the device's board. Wires act on these keys, and Home Assistant and the web UI show them |
 
 use super::{DEVICES, DeviceName, Part};
 use crate::types::KeyRange;
 
-/// The part of the range in which such a client may not write: a lock, for example, makes a key in it whose name cannot be told before.
+/// Returns the part of the range that a limited client may not write.
+///
+/// Unless the range is a single key, all of `devices/` is closed. A lock, for example, creates a key in its range whose
+/// name is not known in advance.
 pub fn closed_to_write(range: &KeyRange) -> Option<KeyRange> {
     if range.is_single() {
         closed_to_delete(range)
@@ -17,7 +22,8 @@ pub fn closed_to_write(range: &KeyRange) -> Option<KeyRange> {
     }
 }
 
-/// The part of the range that such a client may not delete. It may hold keys that are not closed.
+/// Returns the part of the range that a limited client may not delete. The result may also cover keys that are not
+/// closed.
 pub fn closed_to_delete(range: &KeyRange) -> Option<KeyRange> {
     let part = range.overlap(&KeyRange::prefix(DEVICES.as_bytes()))?;
     let is_open = if part.is_single() {
@@ -31,7 +37,7 @@ pub fn closed_to_delete(range: &KeyRange) -> Option<KeyRange> {
     (!is_open).then_some(part)
 }
 
-/// All wires to the output to which the key belongs.
+/// Returns the range of all wires of the key's output, or `None` if the key is not below `wire/`.
 fn wires(key: &[u8]) -> Option<KeyRange> {
     let mut slashes = key.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(place, _)| place);
     let folder = &key[..=slashes.nth(3)?];

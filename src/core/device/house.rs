@@ -1,15 +1,15 @@
-//! The devices of all boards: makes one `State` of what the keys say of each.
+//! The device registry. It combines the keys of all boards into one `State` per device.
 //!
 //! | the board's list | the device's report | the device is |
 //! |---|---|---|
-//! | names the device | there | healthy, or failed with a reason |
-//! | names the device | missing | away, with the state that was seen last |
-//! | does not name it | | removed |
-//! | is of a released build | missing, as all of its board | away, if it was seen before |
-//! | is of a released build | missing, others are there | removed |
-//! | is of no member of the cluster | | removed |
+//! | includes the device | present | healthy, or failed with a reason |
+//! | includes the device | missing | offline, with its last seen state |
+//! | does not include it | | removed |
+//! | is from an older version | missing, like all reports of the board | offline, if it was seen before |
+//! | is from an older version | missing, but the board has other reports | removed |
+//! | is from a board that is not a member | | removed |
 //!
-//! A command waits as long as neither a report nor `reason` is as new as `set`.
+//! A command is pending until a report or the key `reason` has caught up with the revision of `set`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,24 +18,26 @@ use super::{
 };
 use crate::{store::RevRecord, types::Revision};
 
+/// An in-memory registry of all boards and their devices.
 #[derive(Clone, Debug, Default)]
 pub struct House {
     boards: BTreeMap<String, Board>,
-    /// The board of this server, whose devices are known without the cluster.
+    /// This server's board. Its devices are known even without the cluster.
     own: Option<String>,
-    /// The members of the cluster, by their ids as `BoardList::member` has them, with their names. Empty: they are not known.
+    /// The names of the cluster's members, by ID in the format of `BoardList::member`. Empty if the members are
+    /// unknown.
     members: BTreeMap<String, String>,
-    /// This server has no majority, so it hears nothing of the other boards.
+    /// This server has no quorum, so it receives no updates from other boards.
     is_cut_off: bool,
     changed: Changed,
 }
 
-/// Names only, so it is no longer than the list of devices.
+/// The devices and boards that have changed. It holds only names, so its size is bounded by the number of devices.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changed {
-    /// Devices whose state may be another one.
+    /// Devices whose state may have changed.
     pub devices: BTreeSet<DeviceName>,
-    /// Boards with another list of lines and devices.
+    /// Boards whose list of lines and devices has changed.
     pub boards: BTreeSet<String>,
 }
 
@@ -53,7 +55,7 @@ impl Changed {
 #[derive(Clone, Debug, Default)]
 struct Board {
     list: Option<BoardList>,
-    /// It had one before everything was heard anew.
+    /// The board had a list before `House::begin_anew`.
     had_list: bool,
     devices: BTreeMap<String, Device>,
 }
@@ -61,10 +63,10 @@ struct Board {
 #[derive(Clone, Debug, Default)]
 struct Device {
     report: Option<Report>,
-    /// The newest report, also after it has ended.
+    /// The newest report. It is kept after its key has been deleted.
     last: Option<Report>,
     set: Option<(Revision, String)>,
-    /// The revision and the name of the client that wrote `set` then.
+    /// The revision of the key `asked`, and the client that wrote `set` in that revision.
     asked: Option<(Revision, String)>,
     reason: Revision,
     label: Option<Label>,
@@ -73,19 +75,19 @@ struct Device {
 }
 
 impl Board {
-    /// A released build does not list its devices.
+    /// Returns the devices in the board's list. Older versions do not list their devices.
     fn listed(&self) -> Option<&BTreeMap<String, Listed>> {
         self.list.as_ref()?.devices.as_ref()
     }
 
-    /// The line of a device, of which a released build tells only that it is the user.
+    /// Finds a device's line in the list of an older version. Such a list names a device only as the user of a line.
     fn line_of(&self, name: &str) -> Option<Listed> {
         let list = self.list.as_ref().filter(|list| list.devices.is_none())?;
         let line = list.lines.iter().find(|line| line.device() == Some(name))?;
         Some(Listed { line: line.name.clone(), direction: line.direction.clone(), ..Listed::default() })
     }
 
-    /// All devices that may be there. `board`: its own name.
+    /// Returns all devices that may exist on this board. `board` is the board's name.
     fn names(&self, board: &str) -> Vec<DeviceName> {
         let list = self.list.iter();
         let listed = list.clone().flat_map(|list| &list.devices).flat_map(BTreeMap::keys).map(String::as_str);
@@ -97,7 +99,7 @@ impl Board {
         names.into_iter().map(|name| DeviceName::new(board, name)).collect()
     }
 
-    /// A board without devices sends none.
+    /// Tells whether any device has a current report. A board without devices sends no reports.
     fn has_reports(&self) -> bool {
         let mut reports = self.devices.values().filter_map(|device| device.report.as_ref());
         reports.any(|report| !report.device.line.is_empty())
@@ -105,12 +107,13 @@ impl Board {
 }
 
 impl House {
-    /// `own`: the board of this server, if that tells of its devices itself (`own_reports`).
+    /// `own` is this server's board, if its reports are passed in directly through `own_reports`.
     pub fn new(own: Option<&str>) -> House {
         House { own: own.map(str::to_owned), ..House::default() }
     }
 
-    /// Forgets what the keys say, because all of them are heard again, but not what was seen last of devices.
+    /// Clears everything that came from keys, before all keys are applied again. Keeps the last seen report of each
+    /// device.
     pub fn begin_anew(mut self) -> House {
         for board in self.boards.values_mut() {
             board.had_list = board.list.take().is_some();
@@ -122,11 +125,11 @@ impl House {
         House { is_cut_off: false, changed: Changed::default(), ..self }
     }
 
-    /// `devices/<board>` is this now.
+    /// Applies the value of `devices/<board>`. `None`: the key was deleted.
     pub fn hear_list(&mut self, board: &str, list: Option<BoardList>) {
         let known = self.boards.entry(board.to_owned()).or_default();
         if list.is_none() {
-            // The board has another name, or no devices any more.
+            // The board was renamed, or no longer has devices.
             known.devices.values_mut().for_each(|device| device.last = None);
         }
         known.list = list;
@@ -146,7 +149,7 @@ impl House {
 
     /// Applies the value of one key of a device. `None`: the key was deleted.
     pub fn hear(&mut self, device: &DeviceName, revision: Revision, part: Part, value: Option<&[u8]>) {
-        // `info` has the state too, and this server knows its own board better than the keys do.
+        // `info` includes the state. For this server's own board, `own_reports` is more current than the keys.
         let is_own_report = part == Part::Info && self.is_own(&device.board);
         if is_own_report || matches!(part, Part::State | Part::Press | Part::Saved) {
             return;
@@ -170,7 +173,7 @@ impl House {
         }
     }
 
-    /// What the board of this server says of all its devices.
+    /// Replaces the reports of all devices of this server's board.
     pub fn own_reports(&mut self, reports: BTreeMap<String, Report>) {
         let Some(own) = self.own.clone() else { return };
         let board = self.boards.entry(own.clone()).or_default();
@@ -193,7 +196,7 @@ impl House {
         }
     }
 
-    /// A board that was removed from the cluster leaves its keys behind.
+    /// Sets the cluster's members. Other boards are hidden, because a removed board leaves its keys behind.
     pub fn set_members(&mut self, members: BTreeMap<String, String>) {
         if self.members != members {
             self.members = members;
@@ -206,7 +209,7 @@ impl House {
         let id = board.list.as_ref().map_or("", |list| &list.member);
         // A member publishes its name soon after its start.
         let is_named = || self.members.values().any(|member| member == name || member.is_empty());
-        // Released builds do not write their ids.
+        // Older versions do not write their member ID.
         self.members.is_empty() || if id.is_empty() { is_named() } else { self.members.contains_key(id) }
     }
 
@@ -214,7 +217,7 @@ impl House {
         self.changed.devices.extend(self.boards[board].names(board));
     }
 
-    /// All devices that may be there.
+    /// Returns all devices that may exist.
     fn names(&self) -> Vec<DeviceName> {
         self.boards.iter().flat_map(|(board, known)| known.names(board)).collect()
     }
@@ -231,7 +234,7 @@ impl House {
         boards.filter(|(name, list)| list.is_some() || self.is_there(name))
     }
 
-    /// All wires, each as its output and its input, whether these exist or not.
+    /// Returns all wires as pairs of output and input, whether those devices exist or not.
     pub fn wires(&self) -> impl Iterator<Item = (DeviceName, DeviceName)> {
         self.boards.iter().flat_map(|(board, known)| {
             known.devices.iter().flat_map(move |(name, device)| {
@@ -241,8 +244,8 @@ impl House {
         })
     }
 
-    /// Does the board write `reason` for each command that it has seen, and take back its level after one that has ended? Boards of released
-    /// builds do not.
+    /// Tells whether the board writes `reason` for each command that it has seen, and restores its level after a
+    /// command has ended. Older versions do neither.
     pub fn acknowledges(&self, board: &str) -> bool {
         self.is_own(board) || self.boards.get(board).is_some_and(|board| board.listed().is_some())
     }
@@ -253,12 +256,12 @@ impl House {
         self.is_own(board) || list.is_some_and(BoardList::claims_commands)
     }
 
-    /// Is this the board of this server, whose devices are always known?
+    /// Tells whether this is the server's own board, whose devices are always known.
     pub fn is_own(&self, board: &str) -> bool {
         self.own.as_deref() == Some(board)
     }
 
-    /// Is the board there? One without devices sends no reports, so nothing is known of it.
+    /// Tells whether the board is known to be online. Another board without devices sends no reports, so it never is.
     pub fn is_there(&self, board: &str) -> bool {
         self.is_own(board) || !self.is_cut_off && self.boards.get(board).is_some_and(Board::has_reports)
     }
@@ -267,7 +270,7 @@ impl House {
         self.names().into_iter().filter_map(|name| self.state(&name).map(|state| (name, state)))
     }
 
-    /// `None`: there is no such device, or no more.
+    /// Returns `None` if the device does not exist or was removed.
     pub fn state(&self, name: &DeviceName) -> Option<State> {
         let board = self.boards.get(&name.board).filter(|board| self.is_member(&name.board, board))?;
         let is_own = self.is_own(&name.board);
@@ -318,7 +321,8 @@ impl Device {
         self.report = report;
     }
 
-    /// The command that the board has not taken into account, and its client. `acknowledges`: the board writes `reason` for each.
+    /// Returns the command that the board has not processed yet, and its client. `acknowledges` says whether the board
+    /// writes `reason` for each command.
     fn waiting(&self, acknowledges: bool) -> Option<(Action, String)> {
         let (revision, value) = self.set.as_ref()?;
         let seen = self.last.as_ref().map(|report| Revision(i64::try_from(report.set).unwrap_or(i64::MAX)));
@@ -347,7 +351,7 @@ fn of_report(report: &Report) -> State {
 }
 
 impl State {
-    /// A device of which only the configuration is known.
+    /// Returns the state of a device of which only the configuration is known.
     pub fn of_list(listed: &Listed) -> State {
         let Listed { unit, direction, kind, dims, momentary, counter, class, line } = listed.clone();
         // Version 0.1 does not mark sensors. Only sensors have a file or a program in place of a line.
@@ -376,7 +380,7 @@ mod tests {
         Some(BoardList { devices: Some(devices), ..BoardList::default() })
     }
 
-    /// Health and state, and the command that waits.
+    /// Formats the health, the state and the pending command.
     fn seen(house: &House, name: &DeviceName) -> String {
         let Some(state) = house.state(name) else { return "none".into() };
         let waits =
@@ -399,7 +403,8 @@ mod tests {
         assert!(house.take_changed().devices.contains(&lamp()));
     }
 
-    /// All reports of a board end together with its lease, those of a removed device alone.
+    /// When a board's lease expires, all of its reports disappear together. When a device is removed, only its report
+    /// does.
     #[test]
     fn boards_of_released_builds() {
         let fan = DeviceName::new("kitchen", "fan");
@@ -414,7 +419,7 @@ mod tests {
         house.hear(&fan, Revision(6), Part::Info, None);
         assert_eq!([seen(&house, &lamp()), seen(&house, &fan)], ["Away on", "Away on"]);
         assert_eq!(house.take_changed().devices.len(), 2);
-        // Whether they have seen a command is known only from their reports.
+        // Only their reports show whether they have seen a command.
         house.hear(&lamp(), Revision(7), Part::Set, Some(b"off"));
         assert_eq!(seen(&house, &lamp()), "Away on, off waits by ");
     }
@@ -472,7 +477,7 @@ mod tests {
         house.hear(&lamp(), Revision(7), Part::Info, Some(&report("on", 5)));
         house.hear(&lamp(), Revision(8), Part::Info, None);
         assert_eq!(seen(&house, &lamp()), "Away on");
-        // A server that starts now finds the same in the keys.
+        // A server that starts now derives the same state from the keys.
         let mut house = House::new(None);
         house.hear_list("kitchen", list(&["lamp"]));
         house.hear(&lamp(), Revision(5), Part::Set, Some(b"on"));

@@ -1,8 +1,8 @@
-//! How far an output is on.
+//! The level of an output: off, on, or a percentage in between.
 
 use std::fmt;
 
-/// In millionths. A relay is off or on, and a dimmer or servo has all levels between.
+/// A level in millionths. A relay is only off or on. A dimmer or servo can have any level in between.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Level(u32);
 
@@ -10,12 +10,12 @@ impl Level {
     pub const OFF: Level = Level(0);
     pub const ON: Level = Level(1_000_000);
 
-    /// More than a million is on.
+    /// Values above one million are clamped to "on".
     pub fn millionths(millionths: u32) -> Level {
         Level(millionths.min(Level::ON.0))
     }
 
-    /// `None`: more than all, or less than nothing.
+    /// Returns `None` unless the percentage is between 0 and 100.
     pub fn percent(percent: f64) -> Option<Level> {
         let is_level = (0.0..=100.0).contains(&percent);
         is_level.then(|| Level::millionths((percent * 10_000.0).round() as u32))
@@ -34,7 +34,7 @@ impl Level {
         self != Level::OFF
     }
 
-    /// Reads what `Display` writes, and nothing else.
+    /// Parses only the forms that `Display` writes.
     pub fn parse(text: &str) -> Option<Level> {
         match text {
             "on" => Some(Level::ON),

@@ -12,8 +12,8 @@
 //! | `devices/kitchen/lamp/schedule` | an [`Automation`] | clients |
 //! | `devices/kitchen` | a [`BoardList`] | the board |
 //!
-//! [`controller`] decides what this board's devices do. [`remote`] follows a command for another board. [`House`] combines the keys of all
-//! boards into the [`State`] that the CLI, the web UI and MQTT show.
+//! [`controller`] decides what this board's devices do. [`remote`] follows a command for another board. [`House`]
+//! combines the keys of all boards into the [`State`] that the CLI, the web UI and MQTT show.
 
 mod action;
 mod automation;

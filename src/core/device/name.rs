@@ -2,7 +2,7 @@
 
 use crate::types::Bytes;
 
-/// All keys of devices begin with this; so do the lists of boards, `devices/<board>`.
+/// The prefix of all device keys, and of the boards' lists at `devices/<board>`.
 pub const DEVICES: &str = "devices/";
 
 /// `kitchen/lamp`: the device `lamp` of the board `kitchen`.
@@ -13,21 +13,21 @@ pub struct DeviceName {
     pub name: String,
 }
 
-/// What one of a device's keys holds.
+/// Identifies one of a device's keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     State,
     Set,
-    /// Which client has written `set`, in the same revision.
+    /// The client that wrote `set`. Both keys are written in the same revision.
     Asked,
-    /// What is connected to a simulated input.
+    /// The position of the button that is connected to a simulated input.
     Press,
-    /// What the board has done with `set`.
+    /// What switched the output last. The board writes this key to acknowledge `set`.
     Reason,
     Info,
     /// What the board restores after a restart.
     Saved,
-    /// What people call it.
+    /// The display name and other settings of a `Label`.
     Label,
     Schedule,
     /// The wire from this input or sensor.
@@ -70,7 +70,7 @@ impl DeviceName {
         DeviceName { board: board.to_owned(), name: name.to_owned() }
     }
 
-    /// Reads `kitchen/lamp`, and nothing else.
+    /// Parses exactly the form `kitchen/lamp`.
     pub fn exact(text: &str) -> Option<DeviceName> {
         let (board, name) = text.split_once('/')?;
         let is_whole = !board.is_empty() && !name.is_empty() && !name.contains('/');
@@ -86,7 +86,7 @@ impl DeviceName {
         key.into_bytes().into()
     }
 
-    /// `None`: the key is no device's.
+    /// Returns `None` if the key does not belong to a device.
     pub fn of_key(key: &[u8]) -> Option<(DeviceName, Part)> {
         let path = std::str::from_utf8(key).ok()?.strip_prefix(DEVICES)?;
         let (board, rest) = path.split_once('/')?;

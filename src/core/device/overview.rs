@@ -1,4 +1,4 @@
-//! All devices in one answer, for commands and programs.
+//! A summary of all boards and devices in one response, for the CLI and other programs. Also validates automations.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub struct Overview {
     /// By `board/name`.
     pub devices: BTreeMap<String, State>,
     pub boards: BTreeMap<String, BoardOverview>,
-    /// What points nowhere, such as a wire to a device that was removed: a sentence each.
+    /// One message for each dangling reference, such as a wire to a removed device.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -20,7 +20,7 @@ pub struct Overview {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct BoardOverview {
-    /// Another name by which people may know the board: that of its host.
+    /// The board's hostname, which users may give instead of the board's name.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
     pub lines: Vec<ListedLine>,
@@ -29,7 +29,7 @@ pub struct BoardOverview {
     /// The board has the setting `location`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub located: bool,
-    /// The sensors that its kernel has.
+    /// The sensors that the board's kernel provides.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sensors: Vec<String>,
 }

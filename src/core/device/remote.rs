@@ -7,8 +7,9 @@
 //!   reports the answer <----------  `answers` in the key `info` <---  publishes the answer with the new state
 //! ```
 //!
-//! The claim and the withdrawal have the same condition, so at most one of them succeeds. A command is reported as failed only if
-//! the board says so, or if it can no longer be claimed. In all other cases the outcome is reported as unknown.
+//! The claim and the withdrawal have the same condition, so at most one of them succeeds. A command is reported as
+//! failed only if the board reports a failure, or if the command can no longer be claimed. In all other cases the
+//! outcome is reported as unknown.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ const GRACE: Duration = Duration::from_secs(1);
 pub struct RemoteCommand {
     board: String,
     revision: Revision,
-    /// `None`: the board claims the command and answers it. Otherwise the report's state is compared with this text, if it is a level.
+    /// `None`: the board claims the command and answers it. Otherwise the report's state is compared with this text, if
+    /// it is a level.
     expected_state: Option<String>,
     has_tried_withdrawal: bool,
 }
@@ -46,7 +48,7 @@ pub enum Step {
 /// The result of an attempt to withdraw a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Withdrawal {
-    /// The command is gone, and the board has not written `reason` since it was given.
+    /// The command is no longer in `set`, and the board has not written `reason` since the command was sent.
     Unclaimed,
     /// The board may have claimed the command.
     TooLate,

@@ -1,6 +1,6 @@
-//! What boards publish of their devices, as the fields of its JSON.
+//! The JSON values that a board publishes about its devices.
 //!
-//! Absent fields are empty or zero. Boards of released builds leave out those marked "new", and ignore them.
+//! Missing fields default to empty or zero. Older versions neither write nor read the fields marked "New".
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use super::{DEVICES, Progress};
 use crate::types::Bytes;
 
-/// In place of a state that the board does not know.
+/// The state of a device whose board does not know its real state.
 pub const UNKNOWN: &str = "unknown";
 
-/// `devices/<board>/<name>/info`, on a lease that ends with the board.
+/// The value of `devices/<board>/<name>/info`. The key is on a lease that expires when the board goes offline.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Report {
-    /// What the hardware has: `on`, `off`, a percentage, a measurement, or `unknown`.
+    /// The state of the hardware: `on`, `off`, a percentage, a measurement, or `unknown`.
     pub state: String,
     #[serde(flatten)]
     pub device: Listed,
@@ -33,32 +33,32 @@ pub struct Report {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub progress: BTreeMap<String, Progress>,
     pub changes: u64,
-    /// The newest revision of `set` that was taken into account.
+    /// The newest revision of `set` that the board has processed.
     #[serde(skip_serializing_if = "is_zero")]
     pub set: u64,
     /// New: the results of commands, by their revision. Each result appears in at least one report.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub answers: BTreeMap<u64, Answer>,
-    /// New: the level that is wanted, if the hardware has another one.
+    /// New: the requested level, if the hardware has a different level.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wanted: String,
-    /// New: why the hardware does not have it, if that is no error.
+    /// New: why the hardware does not have the requested level, unless the reason is an error.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub why: String,
-    /// New: since when the hardware has this state, if the board knows the time.
+    /// New: when the hardware entered this state, if the board knows the time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub since: String,
-    /// New: what gave it this state: an access, a user, a wire, a rule, a program.
+    /// New: what caused this state: an access token, a user, a wire, a rule or a program.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub by: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// New: what is wrong beside the state, such as a wire that is ignored.
+    /// New: a problem that does not affect the state, such as an ignored wire.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub note: String,
-    /// New: it changes so often that its reports or its wires are delayed.
+    /// New: the device changes so often that its reports or its wires are delayed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub throttled: bool,
     /// When the report was made, if the board knows the time.
@@ -102,7 +102,9 @@ impl Answer {
     }
 }
 
-/// `devices/<board>`: what a board has. It is on no lease, so it tells a board that is away from one without devices.
+/// The value of `devices/<board>`: the board's lines and devices.
+///
+/// The key has no lease, so readers can distinguish an offline board from a board without devices.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct BoardList {
@@ -110,10 +112,10 @@ pub struct BoardList {
     /// New: the board's member id, in hexadecimal.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub member: String,
-    /// New: the name of its host, if the board was named after the host and that has another name since.
+    /// New: the current hostname, if the board was named after its host and the host has been renamed since.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
-    /// New. `None`: the board is of a released build, which does not list its devices.
+    /// New. `None` means that the board runs an older version, which does not list its devices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub devices: Option<BTreeMap<String, Listed>>,
     /// New: [`BoardList::PROTOCOL`] of the board's version.
@@ -140,7 +142,7 @@ impl BoardList {
         format!("{DEVICES}{board}").into_bytes().into()
     }
 
-    /// Returns the board if the key is that of a list.
+    /// Returns the board's name if the key has the form `devices/<board>`.
     pub fn board_of(key: &[u8]) -> Option<&str> {
         let board = std::str::from_utf8(key).ok()?.strip_prefix(DEVICES)?;
         (!board.is_empty() && !board.contains('/')).then_some(board)
@@ -151,15 +153,16 @@ impl BoardList {
     }
 }
 
+/// A GPIO line in a board's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct ListedLine {
-    /// `GPIO17`; a line without a name is called by its place.
+    /// For example `GPIO17`. A line without a name uses its `place` instead.
     pub name: String,
     /// The chip's label with the offset: `pinctrl-bcm2711:17`.
     pub place: String,
     pub direction: String,
-    /// The program that has taken the line, as it calls itself. Empty: it is free.
+    /// The consumer name of the program that holds the line. Empty if the line is free.
     pub user: String,
 }
 
@@ -173,7 +176,7 @@ impl ListedLine {
     }
 }
 
-/// The properties of a device, which its reports and its board's list both have.
+/// The static properties of a device. They appear both in its reports and in its board's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Listed {
@@ -181,7 +184,7 @@ pub struct Listed {
     pub unit: String,
     /// `input` or `output`.
     pub direction: String,
-    /// New: `sensor` for inputs that have a number in place of a level.
+    /// New: `sensor` for inputs whose state is a number instead of a level.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub kind: String,
     /// It has levels between off and on.
@@ -193,15 +196,15 @@ pub struct Listed {
     /// New: it is a sensor that counts pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counter: bool,
-    /// New: what the device is in Home Assistant, such as `light` or `door`.
+    /// New: the device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
-    /// Empty in a report: there is no such device, and `error` says why.
+    /// In a report, an empty line means that the device does not exist. The report's `error` then explains why.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub line: String,
 }
 
-/// As reports and lists have it.
+/// Returns the value of the field `direction` in reports and lists.
 pub fn direction(is_output: bool) -> String {
     if is_output { "output" } else { "input" }.to_owned()
 }

@@ -1,4 +1,4 @@
-//! The rules of an output, which only the board's own settings can change.
+//! The safety and startup rules of an output. Only the board's own config can change them.
 
 use std::time::Duration;
 
@@ -8,14 +8,15 @@ use super::Level;
 pub struct Rules {
     /// The level after a start, unless the output is restored.
     pub initial: Level,
-    /// After a start the output has the level that was wanted last.
+    /// After a start, the output returns to the level that was last requested.
     pub is_restored: bool,
-    /// `None`: the output keeps its level without the majority.
+    /// With `None`, the output keeps its level when the board loses the quorum.
     pub failsafe: Option<Failsafe>,
     /// The output goes off after this time.
     pub on_max: Option<Duration>,
     pub interlock: Option<Interlock>,
-    /// While the board is cut off, it refuses commands from other machines: their right to it may have ended.
+    /// While the board is cut off, the output rejects commands from other machines. Their permissions may have been
+    /// revoked.
     pub is_shut_alone: bool,
     /// The output is momentary: "on" is a pulse of this length.
     pub pulse: Option<Duration>,
@@ -23,14 +24,14 @@ pub struct Rules {
     pub runs_at_startup: bool,
 }
 
-/// The level for when the board is cut off from the majority.
+/// The level that an output takes once its board has had no quorum for the time `after`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failsafe {
     pub level: Level,
     pub after: Duration,
 }
 
-/// Only one output of the group may be on, for example of the two directions of a motor.
+/// Only one output of the group may be on at a time. An example is the two directions of a motor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interlock {
     pub group: String,
@@ -54,11 +55,11 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// The error is a sentence about rules that contradict each other.
+    /// Returns an error message if the rules contradict each other.
     pub fn check(&self) -> Result<(), &'static str> {
         let (fails_on, starts_on) = (self.safe_level().is_on(), self.initial.is_on());
         Err(match (self.on_max, &self.interlock, self.pulse) {
-            // It would go off after the longest time and on again by the failsafe, forever.
+            // `longest-on` would switch the output off and the failsafe would switch it on again, forever.
             (Some(_), ..) if fails_on => {
                 "an output with a longest time on cannot have an 'on' as its failsafe"
             }
@@ -77,7 +78,8 @@ impl Rules {
         self.failsafe.map_or(Level::OFF, |failsafe| failsafe.level)
     }
 
-    /// Tells whether the output's safety always depends on a running process. It then goes to its safe level when Solder stops.
+    /// Tells whether the output's safety always depends on a running process. It then goes to its safe level when
+    /// Solder stops.
     pub fn is_guarded(&self) -> bool {
         self.failsafe.is_some() || self.on_max.is_some() || self.pulse.is_some()
     }

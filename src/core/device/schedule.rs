@@ -229,7 +229,8 @@ impl fmt::Display for Window {
 }
 
 impl Calendar {
-    /// Tells whether one of the windows is open at this Unix time, and when that changes. Windows that touch count as one.
+    /// Tells whether one of the windows is open at this Unix time, and when that changes. Windows that touch count as
+    /// one.
     pub fn state_at(&self, windows: &[Window], now_s: i64) -> (bool, Option<i64>) {
         let Ok(first) = Timestamp::from_second(now_s - 2 * DAY_S) else { return (false, None) };
         let mut spans = Vec::new();

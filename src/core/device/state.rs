@@ -1,4 +1,4 @@
-//! What is known of one device. Commands, the page, MQTT and pigpio's protocol all read this value.
+//! The current state of one device, as the CLI, the web UI, MQTT and the pigpio server read it.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Level, Progress, report::UNKNOWN};
 
-/// Longer texts fit on no screen. They are truncated when they are read, and stay whole in the key.
+/// Longer texts do not fit on a screen. They are truncated when they are read, and the key keeps the full text.
 const LABEL_CHARS_MAX: usize = 80;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -25,32 +25,32 @@ pub struct State {
     /// It is a sensor that counts pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counter: bool,
-    /// What the device is in Home Assistant, such as `light` or `door`.
+    /// The device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
     pub line: String,
-    /// What the hardware has: `on`, `off`, `40%`, a sensor's number, or `unknown`. Of a board that is away: what it had last, if this
-    /// server has seen that.
+    /// The state of the hardware: `on`, `off`, `40%`, a sensor's number, or `unknown`. If the board is offline, this is
+    /// the last state that this server has seen, if any.
     pub state: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub unit: String,
     pub health: Health,
-    /// Why the device has failed or is away, or what is wrong beside its state, such as a command that it cannot carry out.
+    /// Why the device has failed or is offline. It may also describe another problem, such as a command that failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// The level that it does not have yet.
+    /// A requested level that the device does not have yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wanted: Option<Wanted>,
-    /// Since when it has this state, in UTC. Empty: its board did not know the time.
+    /// When the device entered this state, in UTC. Empty if its board did not know the time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub since: String,
-    /// What gave it this state: an access, a user, a wire, a rule, a program.
+    /// What caused this state: an access token, a user, a wire, a rule or a program.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub by: String,
-    /// What people call it, if they have said so.
+    /// The label, if a user has set one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<Label>,
-    /// The inputs that switch it, each with what it does.
+    /// The wires and thresholds that switch this output, in text form, by input.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub wires: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,51 +66,54 @@ pub enum Kind {
     #[default]
     Input,
     Output,
-    /// It has a number in place of a level.
+    /// Its state is a number instead of a level.
     Sensor,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// `state` is what the hardware has now.
+    /// `state` is the current state of the hardware.
     #[default]
     Healthy,
-    /// The hardware cannot be used or read: there is no state.
+    /// The hardware cannot be used or read, so the state is unknown.
     Failed,
-    /// Nothing is heard of its board: `state` is from before.
+    /// The board is offline or unreachable. `state` is the last known state.
     Away,
 }
 
+/// A requested level that an output does not have yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Wanted {
     pub level: String,
-    /// What wants it. Empty: that is not known.
+    /// What requested the level. Empty if unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub by: String,
     /// Why the hardware does not have it yet.
     pub why: String,
-    /// It is a command that the board has not seen, so it can still be cancelled.
+    /// The request is a command that the board has not seen yet, so it can still be cancelled.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub waits: bool,
 }
 
-/// What people call a device, and where it is: `devices/<board>/<name>/label`. The key is on no lease and belongs to the people, so no board
-/// changes it but for a new name of the device. It lies below the device, so that an access to that device alone sees it, too.
+/// A device's display name and location, stored in `devices/<board>/<name>/label`.
+///
+/// Users own this key. It has no lease, and a board changes it only to move it when the device is renamed. The key is
+/// below the device's prefix, so an access token that is limited to that device can read it too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Label {
-    /// Empty: it is called as in the settings.
+    /// If empty, the name from the config is used.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Empty: the board is its room.
+    /// If empty, the board's name is used as the room.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub room: String,
-    /// What it is: `lamp`, `fan`, `blinds`. The page has pictures for some.
+    /// The type of device, such as `lamp`, `fan` or `blinds`. The web UI has icons for some types.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub picture: String,
-    /// The page shows it first and large.
+    /// The web UI shows the device first and in a large size.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub favourite: bool,
 }
@@ -129,7 +132,7 @@ impl Label {
 }
 
 impl State {
-    /// `None`: it has a number, or its state is unknown.
+    /// Returns `None` for a sensor, or if the state is unknown.
     pub fn level(&self) -> Option<Level> {
         (self.kind != Kind::Sensor).then(|| Level::parse(&self.state)).flatten()
     }
@@ -138,7 +141,7 @@ impl State {
         self.state != UNKNOWN
     }
 
-    /// What `toggle` begins with: a command that is not carried out yet counts.
+    /// Returns the state that `toggle` inverts. A pending command takes precedence over the current level.
     pub fn is_wanted_on(&self) -> Option<bool> {
         let wanted = self.wanted.as_ref().and_then(|wanted| Level::parse(&wanted.level));
         wanted.or_else(|| self.level()).map(Level::is_on)

@@ -1,4 +1,4 @@
-//! Parts of the transactions on the keys of devices.
+//! Helpers for building transactions on device keys.
 
 use crate::types::{
     Bytes, Compare, CompareResult, CompareValue, DeleteRangeRequest, KeyRange, LeaseId, PutRequest, Revision,
@@ -13,7 +13,7 @@ pub fn delete(range: KeyRange) -> TxnOp {
     TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false })
 }
 
-/// Has an effect if the key still has this revision. 0: if there still is no such key.
+/// Runs `success` only if the key still has this mod revision. Revision 0 means that the key must not exist.
 pub fn if_unchanged(key: Bytes, revision: Revision, success: Vec<TxnOp>) -> TxnRequest {
     let (range, value) = (KeyRange::single(key), CompareValue::Mod(revision));
     let compare = Compare { range, result: CompareResult::Equal, value };

@@ -84,7 +84,8 @@ impl IfUnknown {
 }
 
 impl Wire {
-    /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `on long-press`, `invert`, `debounce 20ms` and `if-unknown off`.
+    /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `on long-press`, `invert`, `debounce 20ms` and
+    /// `if-unknown off`.
     pub fn parse(given: &str) -> Result<Wire, String> {
         let text = input::bare(given).to_ascii_lowercase();
         let mut wire = Wire::default();

@@ -1,7 +1,7 @@
-//! The lines that the kernel offers, by its interface for programs (`/dev/gpiochip*`).
+//! GPIO lines through the kernel's character devices (`/dev/gpiochip*`).
 //!
-//! The numbers of these files change with kernels and boards, so a line is found by its name, or by the label of its chip. Setting
-//! a line takes microseconds, on an expander behind a slow bus up to a millisecond.
+//! The numbers of these files differ between kernels and boards, so a line is found by its name or by its chip's label.
+//! Setting a line takes microseconds, or up to a millisecond on an expander behind a slow bus.
 
 use std::{
     io,
@@ -21,10 +21,10 @@ use super::{Change, InputLine, OutputLine, names};
 use crate::device::{Bias, Level, ListedLine, direction};
 use crate::devices::settings::{Device, Drive, Kind};
 
-/// The kernel cuts the names of users after this.
+/// The kernel truncates consumer names to this length.
 const USER_BYTES_MAX: usize = 31;
 
-/// A chip whose lines were read.
+/// An open chip with the information about its lines.
 struct Open {
     chip: Chip,
     infos: Vec<line::Info>,
@@ -44,18 +44,18 @@ pub(super) fn lines() -> Result<Vec<ListedLine>, String> {
     Ok(lines)
 }
 
-/// The place of a line. Errors: a sentence.
+/// Returns a line's unique `chip:offset` name. The error is a message for the user.
 pub(super) fn place(line: &str) -> Result<String, String> {
     let (_, names) = open()?;
     names::find(&names, line).map(|(found, _)| names::place(&names, found))
 }
 
-/// All chips, with what they and their lines are called.
+/// Opens all chips, and reads their names and the names of their lines.
 fn open() -> Result<(Vec<Open>, Vec<names::Chip>), String> {
     let paths = chips().map_err(|error| format!("the GPIO chips of this board cannot be listed: {error}"))?;
     let Some(first) = paths.first() else { return Err("this machine has no GPIO chip".into()) };
     let read = |path: &PathBuf| {
-        // One that has just been removed has no lines.
+        // Skip a chip that has just been removed.
         let chip = Chip::from_path(path).ok()?;
         let label = chip.info().ok()?.label;
         let infos: Vec<line::Info> = chip.line_info_iter().ok()?.flatten().collect();
@@ -68,14 +68,14 @@ fn open() -> Result<(Vec<Open>, Vec<names::Chip>), String> {
     if all.0.is_empty() { Err(format!("{} cannot be opened: {advice}", first.display())) } else { Ok(all) }
 }
 
-/// The device that has the chip: an expander on an I2C bus is known by its address. Empty: it cannot be told.
+/// Returns the name of the chip's parent device, such as the address of an I2C expander. Empty if it is unknown.
 fn device(chip: &str) -> String {
     let folder = Path::new("/sys/bus/gpio/devices").join(chip).canonicalize();
     let name = |folder: PathBuf| Some(folder.parent()?.file_name()?.to_string_lossy().into_owned());
     folder.ok().and_then(name).unwrap_or_default()
 }
 
-/// Takes the line of a device. An output has `level` from the first moment.
+/// Requests a device's line from the kernel. An output starts at `level`.
 fn take(name: &str, device: &Device, level: Level) -> Result<Async<Request>, String> {
     let (mut all, names) = open()?;
     let ((at, offset), warning) = names::find(&names, &device.line)?;
@@ -120,7 +120,7 @@ pub(super) fn input(name: &str, device: &Device) -> Result<Input, String> {
     Ok(Input { request: take(name, device, Level::OFF)?, seen: 0 })
 }
 
-/// The next event of a line. Errors: its chip has gone.
+/// Polls for the next edge event of a line. An error means that its chip was removed.
 fn poll_event(request: &Async<Request>, context: &mut Context<'_>) -> Poll<io::Result<EdgeEvent>> {
     while !request.get_ref().has_edge_event().map_err(io_error)? {
         std::task::ready!(request.poll_readable(context))?;
@@ -136,8 +136,8 @@ impl OutputLine for Output {
         self.0.get_ref().set_lone_value(level.is_on().into()).map_err(io_error)
     }
 
-    /// An output has no events, so there is something to read only when its chip has gone. Kernels before 6.6 wake no process for that:
-    /// then it is noticed when something else wakes this one.
+    /// An output has no events, so it becomes readable only when its chip is removed. Kernels before 6.6 do not wake
+    /// the process for that. On those, the removal is noticed at the next wakeup for another reason.
     fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         let event = std::task::ready!(poll_event(&self.0, context));
         Poll::Ready(event.err().unwrap_or_else(|| io::Error::other("it has become an input")))
@@ -146,7 +146,7 @@ impl OutputLine for Output {
 
 pub(super) struct Input {
     request: Async<Request>,
-    /// The number of the last event of this line. The kernel leaves numbers out when it loses events.
+    /// The sequence number of the line's last event. The kernel skips numbers when it loses events.
     seen: u32,
 }
 
@@ -163,7 +163,7 @@ impl InputLine for Input {
     }
 }
 
-/// The cause alone: the name of the call that has failed says nothing to a user.
+/// Keeps only the cause of the error, because the name of the failed call means nothing to a user.
 fn io_error(error: Error) -> io::Error {
     match error {
         Error::Uapi(_, cause) => io::Error::other(cause),

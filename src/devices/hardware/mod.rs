@@ -1,4 +1,4 @@
-//! The lines of a board, real or simulated.
+//! A common interface to a board's GPIO lines, LEDs, PWM channels and sensors, real or simulated.
 
 mod kernel;
 mod named;
@@ -22,21 +22,22 @@ use self::sysfs::{Channel, Led};
 
 const SYS: &str = "/sys";
 
-/// An output that this process drives as long as this exists.
+/// An open output. This process controls the output until the value is dropped.
 pub(super) trait OutputLine {
     fn set(&mut self, level: Level) -> io::Result<()>;
-    /// It can be half on.
+    /// Tells whether the output has levels between off and on.
     fn has_levels(&self) -> bool {
         false
     }
 
-    /// Ready once its chip has gone, with the reason. What has no line of its own is found missing when it is set.
+    /// Resolves with the error once the chip is removed. For LEDs and PWM channels, only a failed `set` reveals a
+    /// removal.
     fn poll_lost(&mut self, _: &mut Context<'_>) -> Poll<io::Error> {
         Poll::Pending
     }
 }
 
-/// An input that this process watches as long as this exists.
+/// An open input. This process watches the input until the value is dropped.
 pub(super) trait InputLine {
     fn is_on(&self) -> io::Result<bool>;
     fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Change>>;
@@ -45,7 +46,7 @@ pub(super) trait InputLine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Change {
     pub(super) is_on: bool,
-    /// How often the input has changed since the last report. More than once: the reports between were lost.
+    /// The number of edges since the last change was returned. More than one means that events were lost.
     pub(super) edges: u32,
 }
 
@@ -62,8 +63,8 @@ impl Hardware {
         }
     }
 
-    /// All lines of the board, also those that other programs use, in the order of the chips. Errors: a sentence that says why no line can
-    /// be used.
+    /// Lists all lines of the board in chip order, including lines that other programs use. The error explains why no
+    /// line can be used.
     pub(super) fn lines(&self) -> Result<Vec<ListedLine>, String> {
         match self {
             Hardware::Kernel => kernel::lines(),
@@ -71,7 +72,8 @@ impl Hardware {
         }
     }
 
-    /// Looks for the line, LED or PWM channel of a device without taking it, and returns where it is. Errors: a sentence.
+    /// Checks that a device's line, LED, PWM channel or sensor exists, without claiming it. For a GPIO line, returns
+    /// its `chip:offset` name. The error is a message for the user.
     pub(super) fn find(&self, device: &Device) -> Result<Option<String>, String> {
         match (&device.kind, self) {
             (Kind::Sensor(_), _) => sensor::named_channel(Path::new(&device.line)).map(|_| None),
@@ -83,7 +85,7 @@ impl Hardware {
         }
     }
 
-    /// Takes a line, which has this level from the first moment on. Errors: a sentence with the line.
+    /// Opens an output, which starts at `level`. The error is a message that names the line.
     pub(super) fn output(
         &self,
         name: &str,
@@ -106,7 +108,7 @@ impl Hardware {
         }
     }
 
-    /// Plays what is connected to an input. Errors: a real input cannot be set.
+    /// Presses or releases the button on a simulated input. Fails for a real input.
     pub(super) fn play(&self, device: &Device, level: Level) -> Result<(), String> {
         match self {
             Hardware::Kernel => Err("only simulated inputs can be pressed by a command".to_owned()),

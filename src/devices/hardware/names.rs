@@ -1,23 +1,23 @@
-//! Which line a name means, on a board with any number of chips.
+//! Resolves line names on a board with any number of GPIO chips.
 //!
-//! Lines are named by the board's device tree or by the driver of their chip. Many have no name, and two chips of one kind have the same
-//! names and the same label.
+//! Line names come from the board's device tree or from the chip's driver. Many lines have no name. Two chips of the
+//! same model have identical line names and identical labels.
 
-/// The chips with the lines of a Raspberry Pi's header have labels that begin with this.
+/// The label prefix of the chips that provide the lines of a Raspberry Pi's pin header.
 const HEADER: &str = "pinctrl-";
 
 pub(super) struct Chip {
-    /// Its label, such as `pinctrl-bcm2711`; the device that it belongs to, such as `1-0020` on an I2C bus; its file. The first that no
-    /// other chip has is the one to show.
+    /// The chip's label (`pinctrl-bcm2711`), its parent device (`1-0020` on an I2C bus), and its file name. Users see
+    /// the first of these names that no other chip has.
     pub(super) names: [String; 3],
-    /// The number of each line, and what the kernel calls it.
+    /// The offset and the kernel's name of each line.
     pub(super) lines: Vec<(u32, String)>,
 }
 
-/// A chip, by its index, and the number of one of its lines.
+/// The position of a line: the index of its chip, and its offset on that chip.
 pub(super) type Place = (usize, u32);
 
-/// Device trees call a line `-` that is connected to nothing, or has no name.
+/// Device trees use `-` for a line that is unconnected or has no name.
 fn is_nameless(name: &str) -> bool {
     matches!(name, "" | "-")
 }
@@ -34,14 +34,15 @@ impl Chip {
     fn named(&self, name: &str) -> Vec<u32> {
         let named = self.lines.iter().filter(|(_, other)| other == name);
         let named: Vec<u32> = named.map(|(number, _)| *number).collect();
-        // Older kernels name no lines, and GPIO0 and GPIO1 are named after their use. The numbers are right on all models.
+        // Fall back to the offset, which is correct on all models. Older kernels do not name lines, and GPIO0 and GPIO1
+        // are named after their function.
         let number = name.strip_prefix("GPIO").and_then(|number| number.parse().ok());
         let number = number.filter(|number| named.is_empty() && self.is_header() && self.has(*number));
         named.into_iter().chain(number).collect()
     }
 }
 
-/// What a device can write to get this line and no other: `pinctrl-bcm2711:17`.
+/// Returns the `chip:offset` name that selects exactly this line in a config, such as `pinctrl-bcm2711:17`.
 pub(super) fn place(chips: &[Chip], (chip, number): Place) -> String {
     let is_unique = |name: &&String| {
         chips.iter().filter(|other| other.names.contains(name)).count() == 1 && !name.is_empty()
@@ -50,17 +51,17 @@ pub(super) fn place(chips: &[Chip], (chip, number): Place) -> String {
     format!("{}:{number}", names.iter().find(is_unique).unwrap_or(&names[2]))
 }
 
-/// The name of a line, if a device gets this line by it; else its place.
+/// Returns the line's name if that name selects exactly this line. Otherwise returns its `chip:offset` name.
 pub(super) fn name(chips: &[Chip], (chip, number): Place) -> String {
     let name = chips[chip].lines.iter().find(|(other, _)| *other == number).map(|(_, name)| name);
     let name = name.filter(|name| all(chips, name).is_ok_and(|all| all == [(chip, number)]));
     name.cloned().unwrap_or_else(|| place(chips, (chip, number)))
 }
 
-/// The line that a device gets by this name, and a warning if several have it. Errors: a sentence.
+/// Resolves a line name. Also returns a warning if the name is ambiguous. The error is a message for the user.
 pub(super) fn find(chips: &[Chip], line: &str) -> Result<(Place, Option<String>), String> {
     let all = all(chips, line)?;
-    // Released settings got the first one, and go on.
+    // Older versions used the first match, so an ambiguous name is only a warning and existing configs keep working.
     let warning = (all.len() > 1).then(|| {
         let places: Vec<String> = all.iter().map(|one| place(chips, *one)).collect();
         let (count, choices) = (places.len(), places.join(" or "));
@@ -69,7 +70,7 @@ pub(super) fn find(chips: &[Chip], line: &str) -> Result<(Place, Option<String>)
     Ok((all[0], warning))
 }
 
-/// The lines of this name, at least one.
+/// Returns the lines that match this name. The result is never empty.
 fn all(chips: &[Chip], line: &str) -> Result<Vec<Place>, String> {
     let place = line.rsplit_once(':').and_then(|(chip, number)| Some((chip, number.parse::<u32>().ok()?)));
     if let Some((wanted, number)) = place {
@@ -106,7 +107,7 @@ mod tests {
         Chip { names: names.map(str::to_owned), lines: lines.collect() }
     }
 
-    /// A Raspberry Pi 5 with two relay boards of one kind.
+    /// A Raspberry Pi 5 with two identical relay boards.
     fn board() -> Vec<Chip> {
         let relays = ["RELAY0", "RELAY1", "GPIO2"];
         vec![
@@ -128,7 +129,7 @@ mod tests {
         let board = board();
         for (line, place) in [
             ("GPIO3", (0, 3)),
-            // The header's, though the relay boards have one, too.
+            // The header's line wins, although the relay boards also have a GPIO2.
             ("GPIO2", (0, 2)),
             ("GPIO0", (0, 0)),
             ("ID_SDA", (0, 0)),

@@ -1,12 +1,12 @@
-//! Sensors that are files: those of the kernel, and those that programs write.
+//! Reads sensor values from the kernel's files, from files that programs write, and from the output of programs.
 //!
 //! ```text
 //!   21562                                      a file of /sys, in thousandths of a degree
 //!
-//!   58 01 4b 46 7f ff 0c 10 1c : crc=1c YES    `w1_slave`: what a 1-Wire thermometer has answered, and what the kernel makes of it
+//!   58 01 4b 46 7f ff 0c 10 1c : crc=1c YES    `w1_slave`: a 1-Wire thermometer's bytes, and the decoded value
 //!   58 01 4b 46 7f ff 0c 10 1c t=21500
 //!
-//!   21,5 °C                                    what a script has written
+//!   21,5 °C                                    a file written by a script
 //! ```
 
 use std::{
@@ -26,19 +26,20 @@ use super::{
 use crate::devices::settings::{FILE_TIME_LIMIT, Source};
 use crate::{input, programs::Place};
 
-/// More than any sensor says. The file may be something else.
+/// Larger than any sensor value. The limit matters if the file is not a sensor.
 const FILE_BYTES_MAX: u64 = 4096;
 
 /// The first two digits of the names of 1-Wire thermometers: DS18S20, DS1822, DS18B20, DS1825, DS28EA00.
 const FAMILIES: [&str; 5] = ["10", "22", "28", "3b", "42"];
 
-/// What such a thermometer says until it has measured for the first time since its power came on, in thousandths of a degree.
+/// The value that a 1-Wire thermometer returns between power-on and its first measurement, in thousandths of a degree.
 const POWER_ON: f64 = 85_000.0;
 
-/// Boilers do have 85 °C. A temperature does not get there from further away within one interval, but a loose contact does.
+/// A reading of 85 °C is accepted only if the previous reading was this close to it. A boiler can really have 85 °C,
+/// but a larger jump within one interval indicates a loose contact.
 const NEAR: f64 = 10_000.0;
 
-/// Units are short: what is longer is an error message with a number in it.
+/// Units are short. A longer text after the number is more likely an error message.
 const UNIT_CHARS_MAX: usize = 8;
 
 const MISSING: &str = "is not there: check that the sensor is connected, or that its program runs";
@@ -77,7 +78,8 @@ impl Source {
     }
 }
 
-/// A relative path that does not exist is the name of a sensor. It is looked up for each read, because a driver may be loaded later.
+/// A relative path that does not exist is the name of a sensor. It is looked up for each read, because a driver may be
+/// loaded later.
 pub(super) fn named_channel(file: &Path) -> Result<Option<Channel>, String> {
     let is_name = file.is_relative() && !file.exists();
     is_name.then(|| named::find(Path::new(SYS), &file.to_string_lossy())).transpose()
@@ -93,7 +95,7 @@ fn measure(file: &Path, last: Option<f64>) -> Result<f64, String> {
 
 fn parse(file: &Path, text: &str, last: Option<f64>) -> Result<f64, String> {
     let one_wire = text.split_once("crc=");
-    // The checksum of zeros is zero.
+    // A grounded data line passes the checksum test, because the checksum of zeros is zero.
     let is_zero = |bytes: &str| bytes.split_whitespace().all(|byte| matches!(byte, "00" | ":"));
     let number = match one_wire {
         _ if input::bare(text).is_empty() => return Err(EMPTY.to_owned()),
@@ -106,7 +108,7 @@ fn parse(file: &Path, text: &str, last: Option<f64>) -> Result<f64, String> {
     if is_sudden && (one_wire.is_some() || is_thermometer(file)) { Err(RESET.to_owned()) } else { Ok(number) }
 }
 
-/// In any encoding: the sign of degrees alone is no reason to refuse a number.
+/// Reads a file in any encoding. A degree sign in another encoding is no reason to reject the number.
 fn read(file: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     let mut file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(file)?.take(FILE_BYTES_MAX);
@@ -130,7 +132,8 @@ fn read(file: &Path) -> io::Result<String> {
     Ok(input::text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// The files of a 1-Wire device, also those below `hwmon`, are in a folder such as `28-0316a2790dd1`, to which links lead.
+/// Tells whether the file belongs to a 1-Wire thermometer. Once links are resolved, its files are below a directory
+/// such as `28-0316a2790dd1`. This includes its `hwmon` files.
 fn is_thermometer(file: &Path) -> bool {
     let path = file.canonicalize().unwrap_or_else(|_| file.to_owned());
     path.iter().any(|part| is_thermometer_id(&part.to_string_lossy()))
@@ -143,7 +146,8 @@ pub(super) fn is_thermometer_id(name: &str) -> bool {
     })
 }
 
-/// The number of a text such as `21.5`, `21,5 °C` or `temp=47.2'C`. Errors: the text, and what is wrong with it.
+/// Parses the number in a text such as `21.5`, `21,5 °C` or `temp=47.2'C`. The error quotes the text and names the
+/// problem.
 fn number_in(text: &str) -> Result<f64, String> {
     let text = input::bare(text);
     let wrong = |what: &str| {
@@ -151,7 +155,7 @@ fn number_in(text: &str) -> Result<f64, String> {
         format!("{line:?}, which {what}")
     };
     let is_number = |char: char| char.is_ascii_digit() || "+-.,".contains(char);
-    // So begins what `vcgencmd measure_temp` prints.
+    // `vcgencmd measure_temp` prints this prefix.
     let plain = text.strip_prefix("temp=").unwrap_or(text).replace('−', "-");
     let finite = |text: &str| text.parse().ok().filter(|number: &f64| number.is_finite());
     if let Some(number) = finite(&plain).filter(|_| plain.starts_with(is_number)) {
@@ -160,7 +164,7 @@ fn number_in(text: &str) -> Result<f64, String> {
     let (digits, unit) = plain.split_at(plain.find(|char| !is_number(char)).unwrap_or(plain.len()));
     let unit = unit.trim();
     let is_unit = |char: char| !char.is_whitespace() && !char.is_ascii_digit();
-    // `0xff` is no zero.
+    // `0xff` must not be read as 0 with the unit `xff`.
     if !unit.chars().all(is_unit) || unit.chars().count() > UNIT_CHARS_MAX || unit.starts_with(['x', 'X']) {
         return Err(wrong("is no number"));
     }
@@ -211,7 +215,7 @@ mod tests {
             for last in [None, Some(21_500.0), Some(74_999.0)] {
                 refused(measure(&file, last), &file, "lost its power");
             }
-            // On a boiler, it is one.
+            // After a similar reading, as on a boiler, 85 °C is a real temperature.
             for last in [75_000.0, 85_000.0, 95_000.0] {
                 assert_eq!(measure(&file, Some(last)), Ok(85_000.0), "{name}");
             }

@@ -1,4 +1,5 @@
-//! A chip in memory with the 28 lines of a Raspberry Pi, and any LED and PWM channel, for trying things out on any machine.
+//! Simulated hardware, for trying Solder on any machine. It has the 28 lines of a Raspberry Pi, and accepts any LED or
+//! PWM channel.
 
 use std::{
     cell::RefCell,
@@ -38,9 +39,9 @@ struct Chip {
 
 #[derive(Default)]
 struct Pin {
-    /// What this process drives it to, as an output.
+    /// The level that this process drives, if the line is an output.
     driven: Option<bool>,
-    /// The button that is connected is pressed.
+    /// The button on this line is pressed.
     is_pressed: bool,
     /// Its level while nothing drives or pulls it.
     floats_high: bool,
@@ -62,14 +63,15 @@ impl Pin {
         }
     }
 
-    /// A button connects the line with the voltage that it does not have by itself.
+    /// A pressed button connects the line to the opposite of its idle voltage.
     fn contact(&self) -> Option<bool> {
         self.is_pressed.then(|| !self.pull().unwrap_or(self.floats_high))
     }
 }
 
 impl Chip {
-    /// What drives a line is stronger than any pull, and its own pull is stronger than one at the other end.
+    /// Computes a line's voltage. An output wins over a button, and a button wins over a pull resistor. The line's own
+    /// pull wins over a pull at the other end of a cable.
     fn is_high(&self, line: usize) -> bool {
         let ends = self.wires.iter().filter(|(own, _)| *own == line).map(|(_, end)| &self.lines[*end]);
         let pins = [&self.lines[line]].into_iter().chain(ends);
@@ -149,7 +151,7 @@ impl Simulated {
     }
 }
 
-/// A line with its user.
+/// A claimed line. Dropping it releases the line.
 pub(super) struct Taken {
     chip: Simulated,
     line: usize,
@@ -161,7 +163,7 @@ pub(super) struct Taken {
 impl Drop for Taken {
     fn drop(&mut self) {
         self.chip.0.borrow_mut().change(self.line, |pin| {
-            // Like a real line, it keeps its pull, and what is connected stays as it is.
+            // Like a real line, it keeps its pull resistor, and a connected button stays pressed or released.
             (pin.user, pin.is_output, pin.driven) = (None, false, None);
         });
     }

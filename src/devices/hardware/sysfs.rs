@@ -1,4 +1,4 @@
-//! LEDs and PWM channels, which the kernel shows as files.
+//! Controls LEDs and PWM channels through sysfs.
 //!
 //! They keep their state when the process ends.
 
@@ -21,7 +21,7 @@ impl Led {
     pub(super) fn open(sys: &Path, name: &str, level: Level) -> Result<Led, String> {
         let folder = led(sys, name)?;
         let most = number(&folder.join("max_brightness"))?;
-        // The kernel has another use for it until it is told otherwise.
+        // The kernel controls the LED until its trigger is set to `none`.
         let trigger = folder.join("trigger");
         if trigger.exists() && !read(&trigger)?.contains("[none]") {
             write(&trigger, "none")?;
@@ -67,8 +67,8 @@ impl Channel {
         }
         let (period, length) = (folder.join("period"), pwm.period.as_nanos().to_string());
         if fs::write(&period, &length).is_err() {
-            // The period cannot be shorter than the pulse that is still set. udev may also open a new channel only in a moment: then the
-            // device is tried again.
+            // The period cannot be shorter than the current pulse, so clear the pulse first. The write also fails if
+            // udev has not yet set the permissions of a new channel. The controller then retries the device.
             write(&folder.join("duty_cycle"), "0")?;
             write(&period, &length)?;
         }
@@ -93,14 +93,14 @@ impl OutputLine for Channel {
 }
 
 impl Pwm {
-    /// The pulses at 0 and 100 %.
+    /// The pulse widths at 0 % and 100 %.
     fn range(&self) -> (Duration, Duration) {
         self.pulses.unwrap_or((Duration::ZERO, self.period))
     }
 
     /// How long the channel is on in each period.
     pub(in crate::devices) fn pulse(&self, level: Level) -> Duration {
-        // A servo without pulses rests.
+        // "Off" sends no pulses at all, which lets a servo rest.
         if !level.is_on() {
             return Duration::ZERO;
         }
@@ -108,7 +108,7 @@ impl Pwm {
         shortest + longest.saturating_sub(shortest).mul_f64(level.fraction())
     }
 
-    /// The level that has this pulse, or the nearest one that the settings allow.
+    /// Returns the level for this pulse width, clamped to the configured range.
     pub(in crate::devices) fn level(&self, pulse: Duration) -> Level {
         if pulse.is_zero() {
             return Level::OFF;
@@ -121,7 +121,7 @@ impl Pwm {
     }
 }
 
-/// The chip `pwmchip0`, or that of the device `fe20c000.pwm`, whose number may change.
+/// Finds a chip by its name (`pwmchip0`), whose number may change, or by its parent device (`fe20c000.pwm`).
 fn chip(sys: &Path, name: &str) -> Result<PathBuf, String> {
     let all = sys.join("class/pwm");
     let chips = fs::read_dir(&all).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -133,7 +133,7 @@ fn chip(sys: &Path, name: &str) -> Result<PathBuf, String> {
     found.ok_or_else(|| format!("there is no PWM chip {name:?}: this board has {}", names(&all)))
 }
 
-/// Whether there is this channel, which the kernel shows only once it is used.
+/// Checks that the chip has this channel. It uses the channel count, because sysfs shows only exported channels.
 pub(super) fn has_channel(sys: &Path, pwm: &Pwm) -> Result<(), String> {
     let channels = number(&chip(sys, &pwm.chip)?.join("npwm"))?;
     let missing = || format!("{} has no channel {}: it has {channels}, from 0 on", pwm.chip, pwm.channel);
@@ -168,7 +168,7 @@ fn denied(path: &Path, error: &io::Error) -> String {
 mod tests {
     use super::*;
 
-    /// `/sys` with these files.
+    /// Creates a fake `/sys` with these files.
     fn sys(files: &[(&str, &str)]) -> tempfile::TempDir {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         for (name, text) in files {

@@ -1,11 +1,12 @@
-//! `past/2026-12-24`: what happened on that day, in UTC.
+//! The history files. There is one file per UTC day, such as `past/2026-12-24`, with one JSON array per line:
 //!
 //! ```text
-//!   [1766600100,"temperature",21.6,20.9,22]     a quarter of an hour: its last value, the lowest, the highest; only the first if all are equal
-//!   [1766600160,"lamp","on","phone"]            a change, and its cause
+//!   [1766600100,"temperature",21.6,20.9,22]     15 minutes of a sensor: last, lowest and highest value
+//!   [1766600160,"lamp","on","phone"]            a state change and its cause
 //! ```
 //!
-//! A line that cannot be read is left out: a power cut may have cut the last one, or filled it with zeros.
+//! The lowest and highest value are omitted if both equal the last value. Readers skip invalid lines, because a power
+//! cut may truncate the last line or fill it with zeros.
 
 use std::{
     collections::BTreeMap,
@@ -23,10 +24,10 @@ use super::{
 };
 use crate::{logging, system::write_whole};
 
-/// A week, and today.
+/// One week, plus today.
 const DAYS_MAX: usize = 8;
 
-/// Eight days of twenty devices. With more of them, there are fewer days.
+/// Enough for eight days of twenty devices. With more devices, fewer days are kept.
 const BYTES_MAX: u64 = 8 * 96 * 1024;
 
 pub(super) fn append(folder: &Path, points: &[Point]) -> io::Result<()> {
@@ -41,13 +42,13 @@ pub(super) fn append(folder: &Path, points: &[Point]) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     for (day, text) in days {
         let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(folder.join(day))?;
-        // The line before may have been cut.
+        // Start a new line, because the previous line may be truncated.
         file.write_all(format!("\n{text}").as_bytes())?;
     }
     make_room(folder)
 }
 
-/// The files of days, the oldest first, with their sizes. Others are not ours.
+/// Returns the names and sizes of the history files, oldest first. Ignores all other files.
 fn days(folder: &Path) -> io::Result<BTreeMap<String, u64>> {
     let mut days = BTreeMap::new();
     for entry in fs::read_dir(folder)? {
@@ -69,7 +70,7 @@ fn make_room(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Files that cannot be read are left out: what is there is better than nothing.
+/// Reads the history of one device. Skips unreadable files, because a partial history is better than none.
 pub(super) fn read(folder: &Path, device: &str) -> Told {
     let mut told = Told::default();
     for day in days(folder).unwrap_or_default().into_keys() {
@@ -95,7 +96,7 @@ pub(super) fn rename(folder: &Path, names: &BTreeMap<String, String>) -> io::Res
         if !points.iter().any(|point| names.contains_key(&point.device)) {
             continue;
         }
-        // What had the new name before was another device.
+        // Drop old entries under the new name, because they belong to a different device.
         let renamed = points.into_iter().filter_map(|point| match names.get(&point.device) {
             Some(new) => Some(Point { device: new.clone(), ..point }),
             None => names.values().all(|new| *new != point.device).then_some(point),
@@ -181,7 +182,7 @@ mod tests {
         assert_eq!(days(dir.path()).expect("readable").len(), DAYS_MAX);
         let first = read(dir.path(), "lamp").changes[0].0;
         assert_eq!(first, 20_002 * DAY_S);
-        // Many devices: fewer days, but today in any case.
+        // With many devices, fewer days are kept. The newest day is always kept.
         let many = |day: i64| {
             (0..9000).map(|i| changed(20_020 * DAY_S + day * DAY_S + i, "fan", "x")).collect::<Vec<_>>()
         };

@@ -1,12 +1,12 @@
-//! The past of this board's own devices: what sensors have measured in a week, and the last changes of everything else.
+//! Records the history of this board's devices: a week of sensor values, and the latest changes of all other devices.
 //!
 //! ```text
-//!   the agent's reports --> Series, in memory --once an hour--> files, one a day
-//!                                   \--------- `of` ------------/--> the page, also that of other boards
+//!   the agent's reports --> Series, in memory --once an hour--> files, one per day
+//!                                   \--------- `of` ------------/--> the web UI of any board
 //! ```
 //!
-//! It is worth less than the card: nothing here is synced, so a power cut may take the last hour. An hour of twenty
-//! sensors has 4 KB, which lie in one block of the card or in two.
+//! The history is not worth wearing out an SD card. Its files are not synced, so a power cut may lose the last hour.
+//! One hour of twenty sensors takes 4 KB, which is one or two blocks on the card.
 
 mod files;
 mod series;
@@ -30,25 +30,26 @@ use crate::signal::within;
 /// In the data directory.
 const FOLDER: &str = "past";
 
-/// Sensors have one value for each of these.
+/// The history has one entry per sensor for each interval of this length.
 const QUARTER: Duration = Duration::from_secs(15 * 60);
 
-/// Quarters that are written together.
+/// The number of 15-minute intervals between writes.
 const WRITTEN_EVERY: u32 = 4;
 
-/// Changes that follow each other within this time are looked at together.
+/// Changes that arrive within this time are processed as one batch.
 const COLLECTED_FOR: Duration = Duration::from_millis(200);
 
-/// As many changes as a person reads.
+/// The number of changes kept per device. Users rarely read more.
 const CHANGES_MAX: usize = 20;
 
-/// The past of one device, the oldest first. Times are in Unix seconds.
+/// The history of one device, oldest entry first. Times are in Unix seconds.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Told {
     pub measured: Vec<(i64, Measured)>,
     pub changes: Vec<(i64, Change)>,
 }
 
+/// Records and reads the history of this board's devices.
 #[derive(Clone)]
 pub struct Past(Rc<Shared>);
 
@@ -59,13 +60,13 @@ struct Shared {
 }
 
 impl Past {
-    /// `folder`: the data directory.
+    /// `folder` is the data directory.
     pub fn new(folder: &Path) -> Past {
         let folder = folder.join(FOLDER);
         Past(Rc::new(Shared { folder, begun: Instant::now(), series: RefCell::default() }))
     }
 
-    /// Follows the devices of this board until the agent has ended.
+    /// Records this board's devices until the agent stops.
     pub async fn keep(self, own: Handle) {
         let changes = own.changes().await;
         let (mut quarters, mut next) = (0, QUARTER);
@@ -82,7 +83,7 @@ impl Past {
                 Some(Ok(())) => drop(Timer::after(COLLECTED_FOR).await),
                 None => {
                     self.0.series.borrow_mut().end_quarter(self.now());
-                    // A board that was asleep has no values for that time.
+                    // Count from now, because a board that was suspended has no values for the missed intervals.
                     next = self.now() + QUARTER;
                     quarters += 1;
                     if quarters % WRITTEN_EVERY == 0 {
@@ -97,7 +98,7 @@ impl Past {
         self.0.begun.elapsed()
     }
 
-    /// What has no date yet waits for it.
+    /// Appends the buffered entries to the files. They stay in memory until the system clock has been set.
     async fn write(&self) {
         let Some(zero_s) = unix_time_of_zero(self.now()) else { return };
         let points = self.0.series.borrow_mut().take(zero_s);
@@ -107,7 +108,7 @@ impl Past {
         }
     }
 
-    /// What is known of a device of this board. `measured_s`: of a sensor, the values of this many seconds.
+    /// Returns the history of one of this board's devices. Sensor values are limited to the last `measured_s` seconds.
     pub async fn of(&self, device: &str, measured_s: i64) -> Told {
         let (folder, name) = (self.0.folder.clone(), device.to_owned());
         let mut told = smol::unblock(move || files::read(&folder, &name)).await;
@@ -121,7 +122,7 @@ impl Past {
     }
 }
 
-/// The end of the server is no reason to lose the last hour.
+/// Writes the buffered entries when the server stops, so that the last hour is not lost.
 impl Drop for Shared {
     fn drop(&mut self) {
         let Some(zero_s) = unix_time_of_zero(self.begun.elapsed()) else { return };
@@ -132,7 +133,7 @@ impl Drop for Shared {
     }
 }
 
-/// Adds what happened to a device elsewhere. `data_dir`: that of a board that does not run. Blocks.
+/// Imports history for a device. The board that owns `data_dir` must not be running. This function blocks.
 pub fn add_past(data_dir: &Path, device: &str, told: Told) -> io::Result<()> {
     let measured = told.measured.into_iter().map(|(at_s, measured)| (at_s, What::Measured(measured)));
     let changes = told.changes.into_iter().map(|(at_s, change)| (at_s, What::Changed(change)));
@@ -140,7 +141,7 @@ pub fn add_past(data_dir: &Path, device: &str, told: Told) -> io::Result<()> {
     files::append(&data_dir.join(FOLDER), &measured.chain(changes).map(point).collect::<Vec<_>>())
 }
 
-/// Devices keep their past under a new name. Blocks.
+/// Moves the history of renamed devices to their new names. This function blocks.
 pub(super) fn rename(folder: &Path, names: &BTreeMap<String, String>) {
     if let Err(error) = files::rename(&folder.join(FOLDER), names) {
         log::warn!("the past of renamed devices stays under their old names: {error}");
@@ -148,7 +149,7 @@ pub(super) fn rename(folder: &Path, names: &BTreeMap<String, String>) {
 }
 
 impl Told {
-    /// Leaves out what a restart of the board only repeats, and all but the last changes.
+    /// Removes the duplicate changes that restarts cause, and keeps only the latest `CHANGES_MAX` changes.
     fn settle(&mut self) {
         self.changes.dedup_by(|later, earlier| later.1.repeats(&earlier.1));
         let old = self.changes.len().saturating_sub(CHANGES_MAX);

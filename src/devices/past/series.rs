@@ -1,6 +1,6 @@
-//! What was not written yet, on the clock of this process, which may run before the date is known.
+//! Buffers the history entries that have not been written yet. This module does no I/O and reads no clock.
 //!
-//! Not here: I/O, clocks.
+//! Times are relative to the start of the process, because the board may not know the date yet.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -10,13 +10,13 @@ use std::{
 use super::{CHANGES_MAX, Told};
 use crate::device::{Report, UNKNOWN, controller::START};
 
-/// An hour of a hundred sensors. A board that never learns the date keeps as much.
+/// Enough for one hour of a hundred sensors. This also limits the buffer on a board whose clock is never set.
 const POINTS_MAX: usize = 400;
 
-/// A quarter of an hour of a sensor.
+/// A summary of a sensor's values during 15 minutes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Measured {
-    /// At its end.
+    /// The value at the end of the interval.
     pub last: f64,
     pub low: f64,
     pub high: f64,
@@ -43,7 +43,7 @@ pub(super) enum What {
     Changed(Change),
 }
 
-/// With its time in Unix seconds.
+/// One history entry. Outside of `Series`, its time is in Unix seconds.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Point {
     pub(super) at_s: i64,
@@ -53,11 +53,11 @@ pub(super) struct Point {
 
 #[derive(Default)]
 pub(super) struct Series {
-    /// The current quarter of each sensor that has a value.
+    /// The summary of the current interval for each sensor that has a value.
     sensors: BTreeMap<String, Measured>,
     /// The last state of each other device, with its counts of changes and presses.
     states: BTreeMap<String, (String, u64, u64)>,
-    /// The oldest first. Their times count from the start of this process.
+    /// The unwritten entries, oldest first. Their times count from the start of this process.
     waiting: VecDeque<Point>,
 }
 
@@ -80,7 +80,7 @@ impl Series {
     }
 
     fn add(&mut self, now: Duration, device: &str, what: What) {
-        // Of a lamp that blinks, nobody reads more than its last changes.
+        // Keep only the latest changes of each device, so that a blinking lamp cannot fill the buffer.
         let is_own = |point: &Point| point.device == device && matches!(point.what, What::Changed(_));
         if self.waiting.iter().filter(|point| is_own(point)).count() >= CHANGES_MAX {
             self.waiting.iter().position(is_own).map(|oldest| self.waiting.remove(oldest));
@@ -91,7 +91,7 @@ impl Series {
         self.waiting.push_back(Point { at_s: now.as_secs() as i64, device: device.to_owned(), what });
     }
 
-    /// A sensor that could not be read at its end has a gap there.
+    /// Ends a 15-minute interval. A sensor that is unreadable at this moment gets no entry for the interval.
     pub(super) fn end_quarter(&mut self, now: Duration) {
         for (name, measured) in std::mem::take(&mut self.sensors) {
             self.add(now, &name, What::Measured(measured));
@@ -99,7 +99,7 @@ impl Series {
         }
     }
 
-    /// `zero_s`: the Unix time at which the clock of this process began.
+    /// Removes all entries and converts their times. `zero_s` is the Unix time at which this process started.
     pub(super) fn take(&mut self, zero_s: i64) -> Vec<Point> {
         self.waiting.drain(..).map(|point| Point { at_s: zero_s + point.at_s, ..point }).collect()
     }

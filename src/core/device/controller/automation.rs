@@ -14,7 +14,8 @@ use crate::device::{
     Action, Automation, Calendar, DeviceName, IfUnknown, Level, Part, Progress, Rule, Threshold, Window,
 };
 
-/// A heater that was switched on in a warm room never makes its threshold change, so the threshold takes over after this time.
+/// How long an override of a threshold lasts. Without this limit, a heater that was switched on in a warm room would
+/// stay on, because its threshold would never change.
 const OVERRIDE_MAX: Duration = Duration::from_secs(3600);
 
 /// Smaller differences between two readings of the clock are noise, which could undo a change that has just happened.
@@ -63,7 +64,7 @@ pub(super) struct Inputs {
     pub(super) clock: WallClock,
 }
 
-/// A threshold or a schedule of one output.
+/// The running state of one threshold or schedule of an output.
 #[derive(Clone, Debug)]
 pub(super) struct Runner {
     pub(super) automation: Automation,
@@ -73,11 +74,11 @@ pub(super) struct Runner {
     until_s: Option<i64>,
     /// `demand` and `until_s` were computed with the current clock.
     is_planned: bool,
-    /// The level that it has acted on last. `None`: it acts on its next level in any case.
+    /// The level that the runner last acted on. With `None`, it acts on its next level even if that is not a change.
     value: Option<bool>,
     /// The inputs were known at the last poll.
     was_known: bool,
-    /// A client has just asked for it, so its next change does not count as catching up.
+    /// A client has just requested this automation, so its next change does not count as catching up.
     is_requested: bool,
     /// A command has succeeded since the last poll. It is newer than any change that the next poll finds.
     is_overridden: bool,
@@ -230,7 +231,8 @@ impl Runner {
         Some(if self.demand || self.until_s.is_some() { Ok(self.demand) } else { Err(NEVER.to_owned()) })
     }
 
-    /// Without the time, the change that would end an override counts as passed.
+    /// Discards the plan when the schedule cannot be evaluated. Its next change counts as passed, which ends an
+    /// override.
     fn drop_plan(&mut self, reason: &str) -> Result<bool, String> {
         self.value = self.value.filter(|_| self.until_s.take().is_none());
         (self.until_s, self.is_planned, self.progress.until) = (None, false, String::new());
@@ -243,7 +245,7 @@ fn is_below(automation: &Automation) -> bool {
 }
 
 impl Output {
-    /// Tells whether the intent is an "on" that only a running automation would end.
+    /// Tells whether the output is meant to be on, and only a running automation would switch it off.
     pub(super) fn depends_on_automation(&self) -> bool {
         self.intent.action.level().is_on()
             && (matches!(self.intent.cause, Cause::Automation(_))
@@ -259,7 +261,7 @@ impl Output {
     ) -> Vec<DeviceName> {
         let (mut before, mut inputs) = (std::mem::take(&mut self.runners), Vec::new());
         for (part, automation) in &automations {
-            // An equal automation whose key has gone belongs to a sensor that was renamed.
+            // If an equal automation's key was deleted, its sensor was renamed.
             let is_same = |(old, runner): &(&Part, &Runner)| {
                 runner.automation == *automation && (*old == part || !automations.contains_key(old))
             };
@@ -283,7 +285,8 @@ impl Output {
         inputs
     }
 
-    /// A restored "on" is not driven before the schedule can tell whether it still holds.
+    /// Tells whether a restored "on" must wait for the clock check. The schedule decides whether that level still
+    /// applies.
     pub(super) fn awaits_clock(&self, inputs: &Inputs) -> bool {
         let is_restored_on = !self.is_decided && !self.has_attempt() && self.wanted().is_on();
         is_restored_on

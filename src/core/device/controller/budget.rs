@@ -1,8 +1,8 @@
 //! A write budget that devices share, so that a noisy device throttles only itself.
 //!
-//! Each write adds to the debt of its device. The budget repays all debtors at the same rate. A device may write while its own debt
-//! is less than what is left of the burst. So one device can use at most half of the burst, two noisy ones a third each, and so on.
-//! There is always some left for a device that has been quiet.
+//! Each write adds to the debt of its device. The budget repays all debtors at the same rate. A device may write while
+//! its own debt is less than what is left of the burst. So one device can use at most half of the burst, two noisy ones
+//! a third each, and so on. There is always some left for a device that has been quiet.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -25,7 +25,7 @@ impl Budget {
         Budget { bytes_per_s, burst_bytes, debts: BTreeMap::new(), repaid_at: Duration::ZERO }
     }
 
-    /// Returns `now` if the device may write. Otherwise returns when to ask again.
+    /// Returns `now` if the device may write. Otherwise returns when to check again.
     pub(super) fn available_at(&mut self, now: Duration, name: &str) -> Duration {
         self.repay(now);
         let excess =

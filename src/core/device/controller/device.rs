@@ -16,13 +16,14 @@ use crate::{
     types::{Backoff, Bugs, Bytes, Revision},
 };
 
-/// The most answers that wait to be published. Each has a client that waits for it.
+/// The maximum number of unpublished command results. A client is waiting for each result.
 const ANSWERS_MAX: usize = 64;
 
 /// How long the first report of an output waits for its program, instead of calling the state unknown.
 const FIRST_RUN_WAIT: Duration = Duration::from_secs(15);
 
-/// How long the first report of a sensor waits for its value. Otherwise each restart would look like a failure to the thresholds of other boards.
+/// How long the first report of a sensor waits for its value. Otherwise each restart would look like a failure to the
+/// thresholds of other boards.
 const FIRST_READ_WAIT: Duration = Duration::from_secs(3);
 
 /// What the controller needs to know about a device.
@@ -128,10 +129,10 @@ pub(super) struct Input {
     pub(super) is_played: bool,
 }
 
-/// The progress of commands in the key `set`.
+/// Tracks the commands that arrive in the key `set`.
 #[derive(Default)]
 pub(super) struct Mailbox {
-    /// The last revision of `set` that was taken up.
+    /// The last revision of `set` that the controller has started to process.
     pub(super) received: Revision,
     /// The last revision of `set` or `press` that has a result.
     pub(super) answered: Revision,
@@ -150,6 +151,7 @@ pub(super) struct Claim {
     pub(super) twins: Vec<Revision>,
 }
 
+/// Tracks the publishing of a device's report.
 #[derive(Default)]
 pub(super) struct Outbox {
     pub(super) due: Option<Urgency>,
@@ -199,7 +201,7 @@ impl Device {
         }
     }
 
-    /// Continues the conversation with clients after a free line has changed its direction.
+    /// Inherits the command state of the device that this one replaces, after a free line has changed its direction.
     pub(super) fn take_over(&mut self, previous: Device) {
         self.mailbox = Mailbox { claim: None, ..previous.mailbox };
         self.input.late_reports = previous.input.late_reports + 1;
@@ -245,7 +247,8 @@ impl Device {
         }
     }
 
-    /// The hardware cannot be used, so its state is unknown. A program keeps its last confirmed level.
+    /// Marks the hardware as unusable and its state as unknown. An output that a program switches keeps its last
+    /// confirmed level.
     pub(super) fn fail(&mut self, fault: String) {
         if self.status.fault.as_ref() == Some(&fault) {
             return;

@@ -1,4 +1,4 @@
-//! What is known about the hardware of one output. A driver runs one operation at a time.
+//! Tracks the hardware state of one output, and when to retry after a failure. A driver runs one operation at a time.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl Driver {
         Driver { is_program, confirmed, is_certain: false, running, on_since, off_since, retry, backoff }
     }
 
-    /// Tells whether the hardware has this level for certain, and will keep it.
+    /// Tells whether the hardware certainly has this level, and no operation is about to change it.
     pub(super) fn has(&self, level: Level) -> bool {
         self.confirmed == Some(level) && self.is_certain && self.running.is_none()
     }

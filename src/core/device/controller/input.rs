@@ -1,4 +1,4 @@
-//! What inputs make of their edges: gestures and counters.
+//! Turns the edges of inputs into gestures (short, long and double presses) and pulse counts.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ const LONG_PRESS: Duration = Duration::from_millis(800);
 /// The longest pause within a double press.
 const DOUBLE_GAP: Duration = Duration::from_millis(400);
 
-/// The input's own board times presses, because reports merge edges and arrive with varying delays.
+/// Recognizes gestures. This runs on the input's own board, because reports merge edges and arrive with varying delays.
 #[derive(Default)]
 pub(super) struct Gestures {
     /// The start of a press that may still become short, long or double.

@@ -18,7 +18,7 @@ use crate::{
     types::{Bytes, Revision},
 };
 
-/// Keys are tracked for this many names that are not devices.
+/// The maximum number of unknown device names whose keys are tracked.
 const STRAY_NAMES_MAX: usize = 256;
 
 /// This board's keys, as the cluster has them.
@@ -30,6 +30,7 @@ pub(super) struct Keys {
     feeds: BTreeMap<(String, DeviceName), Feed>,
 }
 
+/// A wire that reads an input of this board.
 struct Feed {
     is_remote: bool,
     needs_gestures: bool,
@@ -77,7 +78,8 @@ impl DeviceKeys {
         self.saved.as_ref().map_or(0, |saved| saved.version)
     }
 
-    /// Tells whether `set` holds a command that the board has not acknowledged. The board writes `reason` with or after `set`.
+    /// Tells whether `set` holds a command that the board has not acknowledged. The board writes `reason` with or after
+    /// `set`.
     pub(super) fn has_new_command(&self) -> bool {
         self.revision(Part::Set) > self.revision(Part::Reason)
     }
@@ -161,7 +163,7 @@ impl Controller {
         self.names().iter().for_each(|name| self.connect_wires(now, name));
     }
 
-    /// Gives a device the automations that its keys name.
+    /// Loads a device's wires, thresholds and schedule from its keys.
     pub(super) fn connect_wires(&mut self, now: Duration, name: &str) {
         let Some(device) = self.devices.get_mut(name).filter(|_| !self.is_stopping) else { return };
         let (keys, mut wires, mut runners, mut notes) =
@@ -213,7 +215,7 @@ impl Controller {
         }
     }
 
-    /// Passes the state of an input of this board to its wires, also if there is no such input.
+    /// Passes the state of an input of this board to its wires. If the input does not exist, its state is unknown.
     pub(super) fn observe_own(&mut self, now: Duration, input: &DeviceName) {
         match self.devices.get(&input.name).is_some_and(Device::is_input) {
             true => self.observe_local(now, &input.name, false),

@@ -12,18 +12,18 @@ use crate::{
     types::{Bug, Revision},
 };
 
-/// Clients can invent any number of names. This many get an error report.
+/// Clients can invent any number of device names. At most this many unknown names get an error report.
 const MISSING_MAX: usize = 32;
 const MISSING_NAME_BYTES_MAX: usize = 128;
 
-/// The most identical commands that share one claim.
+/// The maximum number of identical commands that share one claim.
 const TWINS_MAX: usize = 15;
 
 /// How long a simulated line may take to show a press. A line that debounces may not show it at all.
 const PLAY_TIME: Duration = Duration::from_millis(50);
 
 impl Controller {
-    /// Starts a command whose claim has succeeded, or takes up a new command in `set`.
+    /// Starts a command whose claim has succeeded, or processes a new command in `set`.
     pub(super) fn read_mailbox(&mut self, now: Duration, name: &str, is_late: bool) {
         let (revision, twins) =
             (self.keys.of(name).revision(Part::Set), self.settle_claim(now, name, is_late));

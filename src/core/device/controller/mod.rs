@@ -7,9 +7,9 @@
 //!   schedules --'
 //! ```
 //!
-//! The caller reports what has happened through the methods of [`Controller`]. Then it calls [`Controller::poll`] and executes the
-//! effects, until `poll` returns none. It calls `poll` again at [`Controller::next_wakeup`]. No effect is waited for: each reports
-//! back later, so a slow disk, program or cluster never delays a deadline.
+//! The caller reports what has happened through the methods of [`Controller`]. Then it calls [`Controller::poll`] and
+//! executes the effects, until `poll` returns none. It calls `poll` again at [`Controller::next_wakeup`]. No effect is
+//! waited for: each reports back later, so a slow disk, program or cluster never delays a deadline.
 //!
 //! | module | decides |
 //! |---|---|
@@ -130,7 +130,7 @@ pub struct Controller {
     effects: Vec<Effect>,
 }
 
-/// The connection to the cluster.
+/// The state of the connection to the cluster.
 struct Link {
     has_quorum: bool,
     /// When `has_quorum` last changed.
@@ -327,7 +327,8 @@ impl Controller {
         self.observe_local(now, name, true);
     }
 
-    /// The line of a device is gone, for example with its USB adapter. The controller tries to open it again.
+    /// Records that a device has lost its line, for example because a USB adapter was unplugged. The controller tries
+    /// to reopen it.
     pub fn lost(&mut self, now: Duration, name: &str, error: String) {
         let Some(device) = self.devices.get_mut(name) else { return };
         device.fail(error);

@@ -1,9 +1,9 @@
 //! One output: what its sources want, and the limits that apply to it.
 //!
-//! The *intent* is the latest change among commands, wires and rules. It is saved, and the driver retries it until it succeeds.
-//! A command first becomes an *attempt*, which takes precedence over the intent. It replaces the intent only when the hardware has
-//! confirmed it. So a command that fails leaves nothing behind that could take effect later. The exception is a command for the safe
-//! level, which replaces the intent immediately.
+//! The *intent* is the latest change among commands, wires and rules. It is saved, and the driver retries it until it
+//! succeeds. A command first becomes an *attempt*, which takes precedence over the intent. It replaces the intent only
+//! when the hardware has confirmed it. So a command that fails leaves nothing behind that could take effect later. The
+//! exception is a command for the safe level, which replaces the intent immediately.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,15 +19,16 @@ use crate::{
     types::{Bug, Bugs, Revision},
 };
 
-/// Wires may switch an output away from its safe level this often in a row. After that, they are limited to one such change per
-/// interval. This protects relays from a loop or a chattering contact.
+/// Wires may switch an output away from its safe level this often in a row. After that, they are limited to one such
+/// change per interval. This protects relays from a loop or a chattering contact.
 const WIRE_BURST: u32 = 20;
 const WIRE_INTERVAL: Duration = Duration::from_millis(750);
 
-/// A pulse command is answered when the pulse has ended, so that the next one can follow. Longer pulses are answered at their start.
+/// A pulse command is answered when the pulse has ended, so that the next one can follow. Longer pulses are answered at
+/// their start.
 const AWAITED_PULSE_MAX: Duration = Duration::from_secs(5);
 
-/// The most identical commands that wait for one attempt.
+/// The maximum number of identical commands that wait for one attempt.
 const WAITERS_MAX: usize = 16;
 
 pub(super) const REPLACED: &str = "another command replaced it";
@@ -36,7 +37,7 @@ const NOT_MOMENTARY: &str =
     "it has no `pulse` in its config. Use `solder gpio set ... on --for 500ms` instead";
 const MOMENTARY: &str = "it is a momentary output. Use `solder gpio pulse` instead";
 
-/// Why an output is to have a level.
+/// The reason why an output should have its level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     /// The name of whatever switched the output before the restart, if that is known.
@@ -136,7 +137,7 @@ pub(super) struct Output {
     pub(super) decisions_seen: u64,
     pub(super) intent: Intent,
     attempt: Option<Attempt>,
-    /// These wait for the end of a pulse.
+    /// The clients that wait for the end of a pulse.
     pub(super) pulse_waiters: Vec<Waiter>,
     /// Results that the controller has not delivered yet.
     pub(super) results: Vec<(Waiter, Answer)>,
@@ -147,11 +148,11 @@ pub(super) struct Output {
     pub(super) switched_at: Duration,
     /// The intent has changed since the start.
     pub(super) is_decided: bool,
-    /// The hardware is assumed to have its level. It is left alone until a command comes, or another level is wanted.
+    /// The hardware is assumed to have its level. It is not driven until a command arrives or another level is wanted.
     pub(super) is_idle: bool,
     /// `longest-on` has expired, and the hardware has not confirmed "off" yet.
     is_overdue: bool,
-    /// When the wires will have their whole burst again.
+    /// When the rate limit for wires will allow a full burst again.
     rested_at: Duration,
     /// Counts the decisions that must be saved.
     pub(super) decisions: u64,
@@ -184,7 +185,8 @@ impl Output {
         }
     }
 
-    /// Continues from the state before a restart. Its deadlines have expired, because the board cannot tell how long it was off.
+    /// Continues from the state before a restart. Its deadlines have expired, because the board cannot tell how long it
+    /// was off.
     pub(super) fn restore(&mut self, saved: &Saved, by: Option<String>) {
         let restores = self.rules.restores();
         if restores {
@@ -250,12 +252,12 @@ impl Output {
         self.is_in_failsafe() && self.failsafe == FailsafeState::Starting
     }
 
-    /// What the sources want, before the failsafe.
+    /// The level that the sources request, before the failsafe applies.
     pub(super) fn requested(&self) -> Level {
         self.attempt.as_ref().map_or(self.intent.action, |attempt| attempt.action).level()
     }
 
-    /// What the hardware is to have, before interlocks and rate limits.
+    /// The level that the hardware should have, before interlocks and rate limits apply.
     pub(super) fn wanted(&self) -> Level {
         if self.is_in_failsafe() { self.rules.safe_level() } else { self.requested() }
     }
@@ -470,7 +472,8 @@ impl Output {
             return None;
         }
         let target = if may_switch_on && !self.is_overdue { self.wanted() } else { Level::OFF };
-        // After a program has failed, its previous level is repeated only where safety, a wire or a command depends on it.
+        // After a program has failed, its previous level is repeated only where safety, a wire or a command depends on
+        // it.
         let is_safe = target == self.rules.safe_level();
         let needs_certainty = is_safe
             || !target.is_on()
@@ -514,7 +517,7 @@ impl Output {
             self.failsafe = FailsafeState::Active;
         }
         self.runners.values_mut().filter(|_| is_timed).for_each(Runner::interrupt);
-        // The wires keep their values, so after the restart they act on what their inputs have done meanwhile.
+        // The wires keep their values, so after the restart they act on inputs that changed during the downtime.
         for source in self.sources.values_mut() {
             source.is_frozen = true;
             if is_timed && source.is_holding() {

@@ -11,7 +11,8 @@
 //!       put `info`
 //! ```
 //!
-//! A write counts as done when the watch delivers it. Whenever the keys differ from what the board wants, it writes them again.
+//! A write counts as done when the watch delivers it. Whenever the keys differ from what the board wants, it writes
+//! them again.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ use crate::{
 /// The WAL is written in blocks.
 const BLOCK_BYTES: u64 = 4096;
 
-/// After a quiet time, this fraction of a day's report budget may be used at once.
+/// After a quiet period, a burst may use the daily report budget divided by this number.
 const BURST_DIVISOR: u64 = 4;
 
 /// What control traffic may write in addition to the report budget: one block in 3.5 s on average.
@@ -41,7 +42,8 @@ const CONTROL_BURST_BYTES: u64 = 4_000_000;
 /// The shortest time between two reports of one device, unless a client waits.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause before keys that another writer has changed are repaired. Two boards with one name would otherwise write constantly.
+/// The pause before keys that another writer has changed are repaired. Two boards with one name would otherwise write
+/// constantly.
 const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 
 /// A device is shown as throttled until nothing has delayed it for this long.
@@ -130,7 +132,7 @@ impl Device {
         is_new
     }
 
-    /// The text that `set` must get, so that it claims a command or shows the intent.
+    /// Returns the value to write to `set` in order to claim a command or to show the intent.
     fn next_set(&self, keys: &DeviceKeys) -> Option<String> {
         let output = self.output.as_ref()?;
         if let Some(claim) = &self.mailbox.claim {
@@ -155,7 +157,7 @@ impl Device {
         self.next_set(keys).is_some() || self.must_acknowledge(keys)
     }
 
-    /// Like `report`, but with what only the cluster needs.
+    /// Like `report`, but adjusted for publishing: it counts late reports and preserves short presses.
     fn outgoing_report(&mut self, now: Duration, clock: Clock, published: Option<&[u8]>) -> Report {
         let is_late = self.input.unpublished_since.is_some_and(|since| now > since + LATE);
         self.input.late_reports += u64::from(is_late);
@@ -262,7 +264,8 @@ impl Controller {
         }
     }
 
-    /// Deletes the keys of devices that were removed from the config. Their wires stay, because people may connect them elsewhere.
+    /// Deletes the keys of devices that were removed from the config. Their wires stay, because people may connect them
+    /// elsewhere.
     pub(super) fn delete_removed_devices(&mut self) {
         let list = self.keys.list.as_deref().and_then(BoardList::parse);
         for name in list.and_then(|list| list.devices).unwrap_or_default().into_keys() {
@@ -295,7 +298,7 @@ impl Controller {
         let mut ops = Vec::from_iter(due.iter().filter_map(|(name, _)| self.report_op(timer.now, name)));
         ops.extend(self.list_op(timer));
         if ops.is_empty() {
-            // Deletes get a transaction of their own, because a new device may have the same name.
+            // Deletes get a separate transaction, because a new device may have the same name.
             let exists = |name: DeviceName| self.devices.get(&name.name).is_some_and(Device::exists);
             let keys = self.publisher.leftovers.drain(..self.publisher.leftovers.len().min(DELETES_MAX));
             let unused = keys.filter(|key| DeviceName::of_key(key).is_some_and(|(name, _)| !exists(name)));
@@ -390,7 +393,7 @@ impl Controller {
         Some(if_same(Part::Info, ops, Vec::new()))
     }
 
-    /// Writes `devices/<board>` if the cluster has another value.
+    /// Writes `devices/<board>` if the stored value differs.
     fn list_op(&mut self, timer: &mut Timer) -> Option<TxnOp> {
         let publisher = &mut self.publisher;
         let list = publisher.list.get_or_insert_with(|| {

@@ -3,11 +3,11 @@
 //! | place | written | survives |
 //! |---|---|---|
 //! | the key `saved` | with each report | everything |
-//! | a durable file | when the cluster does not take the state in time | a power cut |
+//! | a durable file | when the cluster does not store the state in time | a power cut |
 //! | a file that is never synced | after each change | a crash |
 //!
-//! The last file exists because a board's own store may lack its latest writes just after a crash. It also tells the systemd unit which
-//! outputs had a running deadline.
+//! The last file exists because a board's own store may lack its latest writes just after a crash. It also tells the
+//! systemd unit which outputs had a running deadline.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -40,7 +40,7 @@ pub struct Saved {
     pub timed: bool,
     /// The last revision of `set` that has a result.
     pub seen: i64,
-    /// Grows with each change. Files of older versions have none.
+    /// Increases with each change. Files written by older versions do not have this field.
     pub version: u64,
     /// The revision of `set` that this write has claimed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,8 +88,8 @@ impl Persistence {
         Persistence { start_number, durable: versions(durable), is_dirty: true, ..Persistence::default() }
     }
 
-    /// A decision made before the board has reached the cluster must outrank all versions of earlier starts, even those that this
-    /// board's store lacks. The epoch is capped, because TOML has only signed integers.
+    /// A decision made before the board has reached the cluster must outrank all versions of earlier starts, even those
+    /// that this board's store lacks. The epoch is capped, because TOML has only signed integers.
     pub(super) fn next_epoch(&self, version: u64) -> u64 {
         ((version >> EPOCH_BITS) + 1).max(self.start_number).min(1 << 30) << EPOCH_BITS
     }
@@ -111,7 +111,8 @@ impl Persistence {
             saved.wires = device.saved.wires.clone().into_iter().chain(saved.wires).collect();
         }
         if is_decision || saved != device.saved {
-            // Without a decision, the state follows from what was restored. A newer version in the cluster is then better.
+            // Without a decision, the state only follows from what was restored. A newer version in the cluster should
+            // then win.
             saved.version = saved.version.saturating_add(u64::from(has_synced || is_decision));
             if is_first_decision && !has_synced {
                 saved.version = self.next_epoch(saved.version);
@@ -185,7 +186,8 @@ impl Controller {
         if !is_required && persistence.failed_at.is_some_and(|at| !timer.is_due(at + RETRY)) {
             return None;
         }
-        // With a quorum, only the budget keeps changes from the cluster. Writing them here instead would defeat it.
+        // With a quorum, only the write budget holds changes back. Writing them to the file instead would defeat the
+        // budget.
         let is_awaited = is_required || self.is_stopping || unshared.is_empty();
         let since = *persistence.changed_at.get_or_insert(timer.now);
         let is_overdue = !self.link.has_quorum && !is_blinking && timer.is_due(since + UNSHARED_TIMEOUT);

@@ -12,7 +12,8 @@ const STALE_INTERVALS: u32 = 3;
 const FILE_READS_MAX: usize = 1;
 const PROGRAM_READS_MAX: usize = 4;
 
-/// A read that takes longer than this no longer counts towards those limits, so a hanging sensor does not block the others.
+/// A read that takes longer than this no longer counts towards those limits, so a hanging sensor does not block the
+/// others.
 const SLOT_TIME: Duration = Duration::from_secs(1);
 
 /// The pause before a failed read is repeated. A DHT22 needs two seconds between reads.
@@ -100,7 +101,7 @@ impl Controller {
                 sensor.failures = sensor.failures.saturating_add(1);
                 if sensor.failures <= sensor.spec.retries {
                     sensor.due = sensor.due.min(now + RETRY_PAUSE);
-                    // Only a value that is still fresh can stand in. Before the first value, the error is shown.
+                    // A value that is still fresh hides the failed read. Before the first value, the error is shown.
                     if sensor.published.is_some() {
                         return;
                     }

@@ -1,4 +1,4 @@
-//! A wire as a source of levels. It computes what it wants from the state of its input, and acts when that changes.
+//! Runs one wire. The wire computes an output level from the state of its input, and acts when that level changes.
 
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ pub(super) enum Change {
 pub(super) enum Origin {
     /// The input has just changed.
     Live,
-    /// A threshold was just crossed, or a window has just opened or closed. Unlike a press, this does not end a failsafe.
+    /// A threshold was just crossed, or a window has just opened or closed. Unlike a press, this does not end a
+    /// failsafe.
     Timely,
     /// The input changed at an unknown time, or a hold time has ended.
     CatchUp,
@@ -35,10 +36,12 @@ pub(super) enum Origin {
     Fallback,
 }
 
+/// The running state of one wire.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Source {
     pub(super) wire: Wire,
-    /// What the wire wanted last. This is saved, so that a change during an outage is noticed. Toggle wires have no value.
+    /// What the wire wanted last. This is saved, so that a change during an outage is noticed. Toggle wires have no
+    /// value.
     pub(super) value: Option<bool>,
     /// A command is newer than the wire, and no value was saved. The first value is therefore not a change.
     pub(super) is_overridden: bool,

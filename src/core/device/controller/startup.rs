@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Controller {
-    /// Gives each output the level that it had before the restart, as far as this board's own files and store tell.
+    /// Gives each output the level that it had before the restart, according to this board's own files and store.
     pub(super) fn start_from(&mut self, rows: &[RevRecord], mut local: SavedOutputs) {
         self.load(Duration::ZERO, rows);
         self.restore_free_lines(Duration::ZERO);
@@ -24,7 +24,7 @@ impl Controller {
             let (keys, (stored, is_known)) = (self.keys.of(&name), self.stored_state(&name));
             let (set, is_new) = (keys.revision(Part::Set).0, keys.has_new_command());
             let mut local = local.remove(&name);
-            // A file of an older version is newer than the store, unless a later command has arrived.
+            // A file written by an older version counts as newer than the store, unless a later command has arrived.
             if let Some(local) =
                 local.as_mut().filter(|file| file.version == 0 && (file.seen >= set || !is_new))
             {
@@ -102,7 +102,7 @@ impl Controller {
         }
     }
 
-    /// Recreates the devices that commands have made of free lines.
+    /// Recreates the devices that commands have created from free lines.
     fn restore_free_lines(&mut self, now: Duration) {
         let names = self.keys.devices.keys().filter(|name| !self.devices.contains_key(*name));
         for name in names.cloned().collect::<Vec<_>>() {
@@ -116,7 +116,8 @@ impl Controller {
         }
     }
 
-    /// The cluster may have a newer state than this board's own store had. It applies unless the board has decided since.
+    /// Applies the cluster's state if it is newer than this board's own store was. Outputs that have changed since the
+    /// start keep their level.
     pub(super) fn finish_startup(&mut self, now: Duration) {
         let known = self.names();
         self.restore_free_lines(now);

@@ -19,10 +19,10 @@ const SHARE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a local command waits for that file.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A pigpio client may blink an output. The cluster gets the level after this much quiet.
+/// A pigpio client may blink an output. The level is published only after this long without a write.
 const BLINK_QUIET: Duration = Duration::from_secs(2);
 
-/// A program usually ends within this time. That saves a report that only says that it is running.
+/// A program usually ends within this time. Waiting for it avoids an extra report that only says it is running.
 const PROGRAM_QUIET: Duration = Duration::from_secs(1);
 
 /// A local command that the hardware has confirmed. It is answered once it would survive a power cut.
@@ -51,7 +51,8 @@ impl Device {
 const STARTING: &str = "failsafe: the board has not reached the cluster since it started";
 
 impl Controller {
-    /// Starts a command that was given on this board. `None` toggles the output. [`Effect::Reply`] answers it, unless it is rejected here.
+    /// Starts a command that was given on this board. `None` toggles the output. [`Effect::Reply`] answers it, unless
+    /// it is rejected here.
     pub fn command(
         &mut self,
         now: Duration,
@@ -151,7 +152,8 @@ impl Controller {
         interlocked.sort_by(|a, b| b.cmp(a));
         interlocked.retain(|(_, name)| self.clear_interlock(timer, name));
         for (name, device) in &mut self.devices {
-            // A free line is not opened while its first command is being claimed, so that it starts with the right level.
+            // A free line is not opened while its first command is being claimed, so that it starts with the right
+            // level.
             let is_unopened = device.status.level.is_none() && !self.config.devices.contains_key(name);
             let is_waiting = is_unopened && device.mailbox.claim.is_some();
             let Some(output) =
@@ -210,7 +212,7 @@ impl Controller {
         let reason = format!("its interlock keeps it off, because {name} could not be switched off: {error}");
         device.fail(error);
         if !level.is_on() {
-            // An output that came on whenever the other one recovers would surprise people.
+            // Drop the blocked requests. Otherwise those outputs would switch on unexpectedly when this one recovers.
             self.for_interlocked(name, |other| {
                 if other.requested().is_on() && other.driver.on_since.is_none() {
                     other.abandon(&reason);
@@ -225,7 +227,7 @@ impl Controller {
         for (name, device) in &mut self.devices {
             let Some(output) = &mut device.output else { continue };
             let results = std::mem::take(&mut output.results);
-            // Older versions take a command for done if a report with its revision shows its level.
+            // Older versions consider a command done if a report with its revision shows its level.
             if let Some(Waiter::Remote(revision)) = output.pulse_waiters.first()
                 && *revision > device.mailbox.answered
             {

@@ -1,4 +1,4 @@
-//! Deadlines.
+//! Collects the deadlines of one poll, so that the controller knows when to wake up next.
 
 use std::time::Duration;
 
