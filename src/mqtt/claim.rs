@@ -1,15 +1,18 @@
-//! Which topics belong to this cluster, if several publish at one broker.
+//! Decides which topic prefix this cluster uses when several clusters share a broker.
 //!
-//! The cluster draws a mark once, and keeps it in its store. The retained message `solder/cluster` has the mark of the cluster that owns
-//! the prefix `solder`. Another one takes `solder-1a2b`, with digits of its mark, and keeps that.
+//! Each cluster generates a random ID, called its *mark*, and keeps it in its store. The retained message
+//! `solder/cluster` holds the mark of the cluster that owns the prefix `solder`. Any other cluster permanently switches
+//! to a prefix with digits of its own mark, such as `solder-1a2b`.
 //!
-//! If two begin at the same moment, both find no mark, and both write theirs. The last one counts: the broker sends them to both clusters
-//! in the same order.
+//! If two clusters start at the same moment, both find no mark and both publish their own. The last mark wins, because
+//! the broker delivers the messages to both clusters in the same order.
 //!
-//! The cluster's id would not do: like etcd's, it depends on the URLs and the token alone, so boards with default settings share it.
+//! The cluster ID cannot serve as the mark. As in etcd, it depends only on the URLs and the token, so boards with
+//! default settings have the same cluster ID.
 //!
-//! A copied SD card has the same mark. So the key `mqtt/origin/<member>` records the name and hardware of each publishing board. If both
-//! have changed, the data is a copy and gets a new mark. A renamed board, or a card in a replacement board, keeps the mark.
+//! A copied SD card has the same mark. So the key `mqtt/origin/<member>` records the name and hardware of each
+//! publishing board. If both have changed, the data is a copy and gets a new mark. A renamed board, or a card in a
+//! replacement board, keeps the mark.
 
 use std::{
     path::Path,
@@ -23,7 +26,7 @@ use crate::{
     types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest},
 };
 
-/// Holds the mark and the prefix, with a blank between them.
+/// Holds the mark and the prefix, separated by a space.
 const KEY: &str = "mqtt/cluster";
 
 const ORIGIN: &str = "mqtt/origin/";
@@ -40,6 +43,7 @@ pub(super) fn hardware_id(data_dir: &Path) -> String {
     format!("{:08x}", crc32fast::hash(&origin))
 }
 
+/// A cluster's mark, and the topic prefix that the cluster uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) mark: String,
@@ -92,7 +96,7 @@ impl Claim {
         put(KEY.into(), &*self.text(), LeaseId::NONE)
     }
 
-    /// `None`: another program has written there.
+    /// Returns `None` if the value is invalid, which means that another program wrote the key.
     fn parse(value: &[u8]) -> Option<Claim> {
         let (mark, prefix) = std::str::from_utf8(value).ok()?.split_once(' ')?;
         let is_mark = mark.len() == 16 && mark.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -113,12 +117,13 @@ impl Claim {
         Claim { mark: self.mark.clone(), prefix: prefix.unwrap_or(PREFIX.to_owned()) }
     }
 
-    /// Is this the mark of another cluster?
+    /// Tells whether this is the mark of another cluster.
     pub(super) fn is_foreign(&self, mark: &[u8]) -> bool {
         !mark.is_empty() && mark != self.mark.as_bytes()
     }
 
-    /// Writes the mark, if there is none. False: the topics belong to another cluster. The session hears of later changes.
+    /// Publishes the mark if the broker has none. Returns false if the topics belong to another cluster. The session
+    /// stays subscribed, so it receives later changes of the mark.
     pub(super) async fn establish(&self, session: &mut Session, topics: &Topics) -> Result<bool, String> {
         let topic = topics.cluster();
         let mut mark = Vec::new();

@@ -1,4 +1,4 @@
-//! What a device is in Home Assistant: the values of the setting `class`, and the class that a unit implies.
+//! Home Assistant's device classes: the values of the setting `class`, and the class that a unit implies.
 
 const OUTPUTS: [&str; 4] = ["light", "fan", "outlet", "switch"];
 

@@ -1,4 +1,4 @@
-//! Carries out commands from the broker beside the session, because some take seconds.
+//! Executes commands from the broker in background tasks, because some take seconds and must not block the session.
 
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -10,16 +10,16 @@ use crate::{
     signal::within,
 };
 
-/// Devices with a command that is not finished.
+/// The maximum number of devices with an unfinished command.
 const DEVICES_MAX: usize = 256;
 
-/// Commands that are carried out at the same time.
+/// The maximum number of commands that run concurrently.
 const RUNNING_MAX: usize = 16;
 
-/// How long a command waits for others. After that, the light would come on as a surprise.
+/// How long a command may wait for its turn. After that it is dropped, because switching so late would surprise people.
 const WAIT: Duration = Duration::from_secs(5);
 
-/// `State::by` of what they switch.
+/// The client name that appears in `State::by`.
 const CLIENT: &str = "MQTT";
 
 pub(super) struct Commands {
@@ -36,7 +36,7 @@ impl Commands {
 
     pub(super) fn begin(&mut self, device: DeviceName, action: Action) {
         self.tasks.retain(|_, task| !task.is_finished());
-        // The newest command for a device counts, so the one before ends here.
+        // The newest command for a device wins, so cancel the previous command.
         drop(self.tasks.remove(&device));
         if self.tasks.len() >= DEVICES_MAX {
             return log::warn!(

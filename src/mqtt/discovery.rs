@@ -1,7 +1,9 @@
-//! The config by which Home Assistant finds a board with its devices: retained JSON at `homeassistant/device/solder-kitchen/config`.
+//! Builds and parses Home Assistant's MQTT discovery configs. Each board has one, as retained JSON at a topic such as
+//! `homeassistant/device/solder-kitchen/config`.
 //!
-//! Home Assistant forgets a component only if a config still names it, with nothing but its platform. So a change that removes one takes
-//! two configs, and both are sent again when Home Assistant has connected anew: it may have been off.
+//! Home Assistant removes a component only if a config lists it with just its platform. So a removal takes two configs:
+//! one with that stub, and one without it. Both are sent again when Home Assistant reconnects, because it may have
+//! missed them.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +16,28 @@ use super::{
 };
 use crate::device::{DeviceName, Kind, Label, State};
 
-/// All of them, also those of other programs.
+/// The topic filter for all device configs, including those of other programs.
 pub(super) const CONFIGS: &str = "homeassistant/device/+/config";
 
-/// What the config says of a device. It stays as long as the settings and the name of the device.
+/// The properties of a device that appear in the discovery config. They change only with its settings or its label.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Shape {
     kind: Kind,
     pub(super) dims: bool,
     is_momentary: bool,
     unit: String,
-    /// What people call it. Empty: as in the settings.
+    /// The display name. If empty, the device's name is used.
     name: String,
     room: String,
     class: Option<String>,
     state_class: Option<&'static str>,
 }
 
-/// What a retained config tells.
+/// A summary of a config that the broker retains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Announced {
     pub(super) board: String,
-    /// Their platforms by their keys.
+    /// The platform of each component, by the component's key.
     pub(super) components: BTreeMap<String, String>,
 }
 
@@ -67,7 +69,7 @@ impl Shape {
         }
     }
 
-    /// The device, and the slider of one that dims, each with its platform.
+    /// Returns the device's entities with their platforms. A dimmable device has a slider as a second entity.
     pub(super) fn entities(&self, device: &DeviceName) -> Vec<(Entity, &'static str)> {
         let entity = |is_slider| Entity { device: device.clone(), is_slider };
         let slider = self.dims.then(|| (entity(true), "number"));
@@ -75,9 +77,10 @@ impl Shape {
     }
 }
 
-/// The identifier of a board: other clusters have other ones.
+/// Returns a board's identifier. It includes the topic prefix, so it is unique across clusters.
 fn identifier(topics: &Topics, board: &str) -> String {
-    // `solder_1a2b-kitchen`: a board `1a2b-kitchen` of the cluster at `solder` is `solder-1a2b-kitchen`.
+    // The prefix `solder-1a2b` becomes `solder_1a2b`. Otherwise its board `kitchen` would collide with a board
+    // `1a2b-kitchen` under the prefix `solder`.
     format!("{}-{board}", topics.prefix().replace('-', "_"))
 }
 
@@ -114,11 +117,11 @@ fn component(topics: &Topics, entity: &Entity, shape: &Shape) -> Value {
     let mut component = json!({
         "name": name,
         "state_topic": of(Part::State),
-        // Such a list replaces that of the board, so it has to repeat it.
+        // A component's list replaces the board's list, so it must repeat the board's entries.
         "availability": available.map(|topic| json!({"topic": topic})),
         "availability_mode": "all",
         "json_attributes_topic": of(Part::Attributes),
-        // Once the device is removed, its topics become empty, which is no JSON.
+        // When the device is removed, its topics become empty, which is not valid JSON.
         "json_attributes_template": "{{ value or '{}' }}",
     });
     let known = "{{ None if value == 'unknown' else value }}";
@@ -166,7 +169,7 @@ fn component(topics: &Topics, entity: &Entity, shape: &Shape) -> Value {
     component
 }
 
-/// Home Assistant takes an area only for a whole board, so this is the room that most of its devices are in.
+/// Returns the room that has the most devices. Home Assistant accepts only one area for a whole board.
 pub(super) fn area(devices: &BTreeMap<String, Shape>) -> Option<String> {
     let rooms = devices.values().map(|shape| &shape.room).filter(|room| !room.is_empty());
     rooms.clone().max_by_key(|room| rooms.clone().filter(|other| other == room).count()).cloned()
@@ -201,7 +204,8 @@ pub(super) fn platforms(components: &Map<String, Value>) -> BTreeMap<String, Str
     components.iter().map(|(key, component)| (key.clone(), platform(component))).collect()
 }
 
-/// Learns the identifiers from a retained config. `None`: it is of another program or cluster.
+/// Parses a retained config, and records its identifiers in `ids`. Returns `None` if another program or cluster
+/// published it.
 pub(super) fn read(ids: &mut Identifiers, topic: &str, text: &[u8]) -> Option<Announced> {
     let id = topic.strip_prefix("homeassistant/device/")?.strip_suffix("/config")?;
     let id = id.strip_prefix(&identifier(&ids.topics, ""))?;

@@ -1,10 +1,12 @@
 //! Elects one publisher among the boards that are configured with the same broker.
 //!
-//! The broker decides. The publisher connects with a client ID that the whole cluster shares, and a broker keeps only one session per
-//! client ID (MQTT 3.1.1, 3.1.4). So each command goes to exactly one board, even during a takeover or without a quorum.
+//! The broker decides. The publisher connects with a client ID that the whole cluster shares, and a broker keeps only
+//! one session per client ID (MQTT 3.1.1, 3.1.4). So each command goes to exactly one board, even during a takeover or
+//! without a quorum.
 //!
-//! The other boards stand by with IDs of their own. They ask on `solder/publisher-query` whether there is a publisher, which answers on
-//! `solder/publisher-reply`. A board takes over if no answer comes, or if it has a quorum and the publisher does not.
+//! The other boards stand by, each with its own client ID. They send queries to `solder/publisher-query`, and the
+//! publisher replies on `solder/publisher-reply`. A board takes over if no reply arrives, or if it has a quorum and the
+//! publisher does not.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +36,8 @@ struct Reply {
 #[derive(PartialEq, Eq)]
 pub(super) enum Verdict {
     TakeOver,
-    /// The publisher uses this cluster's mark, but is not another member. One of the two boards has a copy of the other's data.
+    /// The publisher uses this cluster's mark, but is not another member. One of the two boards has a copy of the
+    /// other's data.
     Copy(String),
 }
 
@@ -60,7 +63,8 @@ pub(super) async fn stand_by(
         let parse = |received: Received| serde_json::from_slice::<Reply>(&received.text).ok();
         let mut reply = session.find(deadline, parse).await?;
         if reply.is_none() && is_online {
-            // This board's own link may have stalled. Reading waits for the broker, and for what it has held back.
+            // This board's own connection may have stalled. A read waits until the broker has delivered any delayed
+            // messages.
             session.read(&[], |received| reply = reply.take().or(parse(received))).await?;
         }
         let Some(reply) = reply else { return Ok(Verdict::TakeOver) };
@@ -70,7 +74,7 @@ pub(super) async fn stand_by(
         if !is_member() && cluster.is_current() && cluster.read_barrier().await.is_ok() && !is_member() {
             return Ok(Verdict::Copy(reply.board));
         }
-        // It takes two answers in a row, so that an election of the cluster's leader does not move the publisher.
+        // Require two such replies in a row, so that a Raft election does not move the publisher.
         let is_cut_off = !reply.quorum && cluster.is_current();
         if std::mem::replace(&mut was_cut_off, is_cut_off) && is_cut_off {
             return Ok(Verdict::TakeOver);

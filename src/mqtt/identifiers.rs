@@ -1,15 +1,18 @@
-//! What Home Assistant calls boards and their entities. It keeps its settings for an entity under this identifier, so one that was given
-//! must not change, whatever is added later.
+//! Assigns the identifiers of boards and entities in Home Assistant.
 //!
-//! Identifiers have fewer characters than names, so `a b` and `a_b` both want `a_b`. The name that has an identifier keeps it: the configs
-//! at the broker tell which one that is. The other gets a suffix that depends on nothing but its full name.
+//! Home Assistant stores an entity's settings under its identifier. So an assigned identifier must never change,
+//! whichever devices are added later.
+//!
+//! Identifiers allow fewer characters than names, so names can collide: `a b` and `a_b` both map to `a_b`. The name
+//! that already has the identifier keeps it, according to the retained configs at the broker. The other name gets a
+//! suffix that depends only on its full name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::topics::Topics;
 use crate::device::DeviceName;
 
-/// What has an identifier: a device, or the slider beside one that dims.
+/// A Home Assistant entity: a device, or the additional slider of a dimmable device.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Entity {
     pub(super) device: DeviceName,
@@ -18,13 +21,13 @@ pub(super) struct Entity {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Identifiers {
-    /// Those of this cluster: its identifiers begin with their prefix.
+    /// This cluster's topics. All of its identifiers start with the topic prefix.
     pub(super) topics: Topics,
     boards: BTreeMap<String, String>,
-    /// The part after the board's identifier, with the platform.
+    /// For each entity, the part of its identifier that follows the board's identifier, and its platform.
     entities: BTreeMap<Entity, (String, String)>,
-    /// Whole identifiers with their platforms. Home Assistant tells entities of two platforms apart, so released builds could use one
-    /// identifier twice.
+    /// The full identifiers that are in use, with their platforms. Home Assistant distinguishes entities by platform
+    /// too, so older versions may have used one identifier twice.
     taken: BTreeSet<(String, String)>,
 }
 
@@ -33,10 +36,10 @@ impl Identifiers {
         Identifiers { topics, ..Identifiers::default() }
     }
 
-    /// Gives identifiers to all that have none. `entities`: with their platforms.
+    /// Assigns identifiers to the boards and entities that have none. Each entity is given with its platform.
     pub(super) fn assign(&mut self, entities: &[(Entity, &str)]) {
         let mut boards: Vec<&str> = entities.iter().map(|(entity, _)| &*entity.device.board).collect();
-        // Names that are an identifier as they are come first.
+        // Names that are already valid identifiers have priority.
         boards.sort_by_key(|board| (plain(board) != **board, *board));
         for board in boards {
             if !self.boards.contains_key(board) {
@@ -62,14 +65,14 @@ impl Identifiers {
         }
     }
 
-    /// Home Assistant knows a board by this identifier.
+    /// Records the identifier that Home Assistant already uses for a board.
     pub(super) fn learn_board(&mut self, board: &str, id: &str) {
         if !self.boards.values().any(|taken| taken == id) {
             self.boards.insert(board.to_owned(), id.to_owned());
         }
     }
 
-    /// The same for an entity of a board that has been learned.
+    /// Records the identifier that Home Assistant already uses for an entity. Call `learn_board` for its board first.
     pub(super) fn learn(&mut self, entity: &Entity, key: &str, platform: &str) {
         let whole = (format!("{}-{key}", self.board(&entity.device.board)), platform.to_owned());
         if !self.taken.contains(&whole) {
@@ -84,7 +87,7 @@ impl Identifiers {
         self.entities.insert(entity.clone(), (key.to_owned(), platform.to_owned()));
     }
 
-    /// The device is no more, so others may have its identifiers.
+    /// Frees the identifiers of a removed device for reuse.
     pub(super) fn forget(&mut self, device: &DeviceName) {
         for is_slider in [false, true] {
             self.release(&Entity { device: device.clone(), is_slider });
@@ -97,23 +100,23 @@ impl Identifiers {
         }
     }
 
-    /// The same for a board without entities.
+    /// Frees the identifier of a board that has no entities left.
     pub(super) fn forget_board(&mut self, board: &str) {
         self.boards.remove(board);
     }
 
-    /// Empty: it has none.
+    /// Returns the board's identifier, or an empty string if it has none.
     pub(super) fn board(&self, board: &str) -> String {
         self.boards.get(board).cloned().unwrap_or_default()
     }
 
-    /// Unique within the board. Empty: it has none.
+    /// Returns the entity's key, which is unique within its board, or an empty string if it has none.
     pub(super) fn entity(&self, entity: &Entity) -> String {
         self.entities.get(entity).map_or(String::new(), |(key, _)| key.clone())
     }
 }
 
-/// Home Assistant takes only these characters.
+/// Replaces the characters that Home Assistant does not accept in identifiers.
 fn plain(name: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
     name.chars().map(|char| if is_plain(char) { char } else { '_' }).collect()
@@ -123,7 +126,7 @@ fn free(wanted: &str, name: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let mut id = wanted.to_owned();
     let mut hashed = String::new();
     while is_taken(&id) {
-        // Once, unless two hashes are the same.
+        // The loop repeats only if two hashes collide.
         hashed += name;
         id = format!("{wanted}-{:08x}", crc32fast::hash(hashed.as_bytes()));
     }
@@ -171,7 +174,7 @@ mod tests {
         assert_eq!(assign(&mut ids, &["b/a b"]), ["b-a_b"]);
         let both = assign(&mut ids, &["b/a_b", "b/a b"]);
         assert_eq!(both[1], "b-a_b");
-        // Another server finds it in the config, and comes to the same suffix.
+        // Another server reads the identifier from the config, and derives the same suffix.
         let mut other = Identifiers::default();
         other.learn_board("b", "b");
         other.learn(&entity("b/a b"), "a_b", "switch");
@@ -180,7 +183,7 @@ mod tests {
         assert_eq!(assign(&mut other, &["b/a.b"]), ["b-a_b"]);
     }
 
-    /// Released builds could use one for two platforms, and Home Assistant shows both.
+    /// Older versions could use one identifier on two platforms, and Home Assistant shows both entities.
     #[test]
     fn one_identifier_of_two_platforms_stays() {
         let mut ids = Identifiers::default();

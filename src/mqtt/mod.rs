@@ -1,4 +1,4 @@
-//! Publishes the devices of all boards by MQTT, as Home Assistant finds them by itself, and carries out its commands.
+//! Publishes the devices of all boards over MQTT with Home Assistant discovery, and executes commands from the broker.
 //!
 //! ```text
 //!   devices::View --House--> Publication --messages that differ--> Session --> broker
@@ -6,10 +6,11 @@
 //!   devices::View <-------- Commands <-----------commands-------------'
 //! ```
 //!
-//! What the broker keeps outlives boards, devices and the board that publishes. So each session first reads that and corrects it, see
-//! `publication`. If several boards have the same broker, `election` chooses one of them.
+//! Retained messages outlive boards, devices and the publishing board. So each session first reads the retained
+//! messages and corrects them (see `publication`). If several boards use the same broker, `election` chooses one
+//! publisher.
 //!
-//! `topics` has the table of topics. `claim` says what happens if other clusters use the same broker.
+//! `topics` has the table of topics. `claim` explains what happens if other clusters use the same broker.
 
 mod claim;
 mod classes;
@@ -52,18 +53,19 @@ pub struct Broker {
     pub tls: Tls,
 }
 
-/// How the connection is secured, and the broker recognized.
+/// Whether the connection uses TLS, and how the broker's certificate is verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tls {
     Off,
-    /// By the CAs that this system trusts.
+    /// Trust the system's CAs.
     SystemCas,
-    /// By the certificate of its CA, or its own, in this file.
+    /// Trust the certificates in this file: the broker's CA, or the broker's own certificate.
     Ca(PathBuf),
 }
 
 impl Broker {
-    /// The user and password as the URL has them, and percent-decoded if that makes a difference. Released builds took them as they are.
+    /// Returns the credentials to try: first as written in the URL, then percent-decoded if that differs. Older
+    /// versions did not decode them.
     fn logins(&self) -> Vec<(String, String)> {
         let Some(written) = &self.user else { return Vec::new() };
         let decoded = decode(&written.0).zip(decode(&written.1)).filter(|decoded| decoded != written);
@@ -71,12 +73,12 @@ impl Broker {
     }
 }
 
-/// `None`: it is not percent-encoded.
+/// Returns `None` if the text is not valid percent-encoding.
 fn decode(text: &str) -> Option<String> {
     String::from_utf8(decode_path(text).ok()?).ok()
 }
 
-/// Publishes until it is dropped, and connects again when the broker was away.
+/// Publishes until the future is dropped. Reconnects whenever the connection to the broker is lost.
 pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc<LocalExecutor<'static>>) {
     let cluster = view.cluster().clone();
     let mut publisher = Publisher::new(view, broker.clone(), claim::hardware_id(&data_dir), executor);
@@ -98,7 +100,7 @@ pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc
             log::warn!("{condition}");
         }
         cluster.report(condition);
-        // Two boards that take over at the same moment must not do so again.
+        // The jitter keeps two boards that took over at the same moment from colliding again.
         Timer::after(backoff.next_pause().mul_f64(0.75 + fastrand::f64() / 2.0)).await;
     }
 }

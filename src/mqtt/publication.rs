@@ -1,13 +1,13 @@
-//! What the broker is to keep, and what has to be sent so that it does.
+//! Compares the broker's retained messages with the state of the devices, and computes the messages to send.
 //!
 //! ```text
 //!   retained messages --learn--> Publication --> the messages that differ
 //!   House -----update, correct------^
 //! ```
 //!
-//! Of each retained text only a digest is held, so memory depends on the number of topics alone.
+//! Only a digest of each retained payload is stored, so memory use depends only on the number of topics.
 //!
-//! Not here: sockets, clocks, the prefix's owner (`claim`).
+//! This module uses no sockets or clocks. `claim` decides which cluster owns the topic prefix.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,34 +26,36 @@ use crate::device::{BoardList, Changed, DeviceName, Health, House, Kind, Listed,
 pub(super) const ONLINE: &str = "online";
 pub(super) const OFFLINE: &str = "offline";
 
-/// Retained messages that are remembered: 100 boards with 40 devices. Others are sent again, and are not removed.
+/// The maximum number of retained messages to track, enough for 100 boards with 40 devices each. Untracked messages are
+/// sent again, and are never removed.
 const TOPICS_MAX: usize = 20_000;
 
-/// The most components of a board that are remembered although they are gone, about 40 bytes each.
+/// The maximum number of removed components to remember per board. Each takes about 40 bytes.
 const GONE_MAX: usize = 32;
 
 /// MQTT has two bytes for the length of a topic.
 const TOPIC_BYTES_MAX: usize = 65_535;
 
-/// What a topic is to hold from now on. Empty: nothing.
+/// A message to publish. An empty text deletes the topic's retained message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Message {
     pub(super) topic: String,
     pub(super) text: String,
 }
 
+/// Tracks the messages that the broker retains for this cluster.
 pub(super) struct Publication {
     ids: Identifiers,
-    /// The digests of the texts that the broker keeps.
+    /// The digest of each retained payload, by topic.
     retained: BTreeMap<String, u64>,
-    /// The same for configs, by their topics.
+    /// The retained discovery configs, by topic.
     configs: BTreeMap<String, Announced>,
     boards: BTreeMap<String, BTreeMap<String, Shape>>,
-    /// By their boards: the components that Home Assistant has to forget, with their platforms.
+    /// The removed components that Home Assistant must delete, with their platforms, by board.
     gone: BTreeMap<String, BTreeMap<String, String>>,
-    /// The devices were read while the cluster had a majority. Otherwise newer ones may be missing.
+    /// The devices were read while the cluster had a quorum. Otherwise recently added devices may be missing.
     is_certain: bool,
-    /// What has to be sent.
+    /// The messages to send.
     messages: Vec<Message>,
 }
 
@@ -68,13 +70,14 @@ impl Publication {
         &self.ids.topics
     }
 
-    /// Everything that the broker keeps is about to be read again. Identifiers stay, in case that it keeps nothing.
+    /// Forgets the retained messages before they are read again. Identifiers are kept, in case the broker has lost its
+    /// data.
     pub(super) fn begin_anew(&mut self) {
         self.retained.clear();
         self.configs.clear();
     }
 
-    /// The broker keeps this.
+    /// Records a message that the broker retains.
     pub(super) fn learn(&mut self, topic: &str, text: &[u8]) {
         if self.retained.len() >= TOPICS_MAX {
             return;
@@ -98,7 +101,8 @@ impl Publication {
         }
     }
 
-    /// Corrects everything that the broker keeps. `is_certain`: this server knows all devices, so what it does not know is removed.
+    /// Returns the messages that correct all retained topics. If `is_certain`, this server knows all devices, so the
+    /// topics of unknown devices are removed.
     pub(super) fn correct(&mut self, house: &House, is_certain: bool) -> Vec<Message> {
         self.is_certain = is_certain;
         let known = self.boards.iter().flat_map(|(board, devices)| devices_of(board, devices.keys()));
@@ -106,7 +110,7 @@ impl Publication {
         let devices = known.chain(listed).chain(house.devices().map(|(name, _)| name)).collect();
         let boards =
             house.boards().map(|(board, _)| board.to_owned()).chain(self.boards.keys().cloned()).collect();
-        // So all configs are compared with those at the broker.
+        // Clearing the shapes makes `update` compare every config with the retained config.
         self.boards.clear();
         let mut messages = self.update(house, &Changed { devices, boards });
         if is_certain {
@@ -116,7 +120,7 @@ impl Publication {
         messages
     }
 
-    /// What has to be sent after these have changed.
+    /// Returns the messages to send for the changed devices and boards.
     pub(super) fn update(&mut self, house: &House, changed: &Changed) -> Vec<Message> {
         let known = changed.boards.iter().filter_map(|board| self.boards.get_key_value(board));
         let known = known.flat_map(|(board, devices)| devices_of(board, devices.keys()));
@@ -130,7 +134,7 @@ impl Publication {
             let devices = self.boards.entry(name.board.clone()).or_default();
             let is_known = devices.contains_key(&name.name);
             match state(house, &name) {
-                // Others of its devices may be missing.
+                // The board's device list may be incomplete, so do not announce new devices for it.
                 _ if silent.contains(&*name.board) && !is_known => {}
                 Some(state) => {
                     let shape = Shape::of(&state);
@@ -189,7 +193,7 @@ impl Publication {
             (Part::State, text.to_owned()),
             (Part::Availability, available.to_owned()),
         ];
-        // What is unavailable never seems to have a new state.
+        // Send "offline" before the state, so that an unavailable device never appears to change its state.
         if !is_available {
             parts.reverse();
         }
@@ -198,7 +202,7 @@ impl Publication {
         }
     }
 
-    /// `is_new`: the config that the broker has is to be replaced.
+    /// Publishes a board's availability, and its config if necessary. `is_new` replaces the config that the broker has.
     fn put_board(&mut self, board: &str, is_there: bool, has_new_shape: bool, is_new: bool) {
         let devices = self.boards.get(board).cloned().unwrap_or_default();
         if devices.is_empty() {
@@ -255,7 +259,8 @@ impl Publication {
         self.put(topic, &discovery::config(&self.ids, board, area.as_deref(), components));
     }
 
-    /// Removes once more what is gone since this server publishes. Home Assistant, which has connected anew, may have missed it.
+    /// Repeats the removal of the components that were removed while this server was publishing. Home Assistant may
+    /// have missed them before it reconnected.
     pub(super) fn remove_again(&mut self) -> Vec<Message> {
         for (board, gone) in self.gone.clone().into_iter().filter(|(_, gone)| !gone.is_empty()) {
             let Some(devices) = self.boards.get(&board) else { continue };
@@ -266,7 +271,7 @@ impl Publication {
     }
 
     fn remove_device(&mut self, name: &DeviceName) {
-        // The availability is the last one, because `remove_unknown` recognizes boards by it.
+        // Remove the availability last, because `remove_unknown` uses it to recognize this cluster's boards.
         for part in [Part::State, Part::Level, Part::Attributes, Part::Availability] {
             self.put(self.ids.topics.device(name, part), "");
         }
@@ -276,13 +281,13 @@ impl Publication {
         }
     }
 
-    /// Removes what the broker keeps of boards and devices that are no more.
+    /// Removes the retained messages of boards and devices that no longer exist.
     fn remove_unknown(&mut self, house: &House) {
         let silent = silent(house);
         let parse = |topic: &String| Some((topic.clone(), self.ids.topics.read(topic)?));
         let kept: Vec<(String, Topic)> = self.retained.keys().filter_map(parse).collect();
-        // Released builds do not publish this. A board that only such a build has published may belong to another cluster, because those
-        // shared the topics.
+        // Older versions do not publish the availability of a device, and all their clusters share one prefix. So a
+        // board without such a topic may belong to another cluster.
         let ours: BTreeSet<&String> = kept
             .iter()
             .filter_map(|(_, topic)| match topic {
@@ -342,7 +347,8 @@ fn listed(list: Option<&BoardList>) -> &BTreeMap<String, Listed> {
     list.and_then(|list| list.devices.as_ref()).unwrap_or(&NONE)
 }
 
-/// Boards of released builds do not list their devices. While such a board is away, a server that has not seen them knows some at most.
+/// Returns the offline boards that run an older version. Those boards do not list their devices, so a server that has
+/// not seen their reports may know only some devices.
 fn silent(house: &House) -> BTreeSet<&str> {
     let is_silent = |board: &str, list: Option<&BoardList>| {
         list.is_some_and(|list| list.devices.is_none()) && !house.is_there(board)
@@ -350,8 +356,10 @@ fn silent(house: &House) -> BTreeSet<&str> {
     house.boards().filter(|(board, list)| is_silent(board, *list)).map(|(board, _)| board).collect()
 }
 
-/// `None`: the device has been removed. Home Assistant would forget its settings, so this must be certain: the board of this server knows
-/// no device at all if it cannot serve them, but its list still has them.
+/// Returns a device's state, or `None` if it was removed.
+///
+/// A removal deletes the device's settings in Home Assistant, so it must be certain. If this server's board cannot run
+/// its devices, the registry has none of them, but the board's list still does. Such devices count as failed.
 fn state(house: &House, name: &DeviceName) -> Option<State> {
     house.state(name).or_else(|| {
         let (_, list) = house.boards().find(|(board, _)| *board == name.board)?;
@@ -361,7 +369,7 @@ fn state(house: &House, name: &DeviceName) -> Option<State> {
     })
 }
 
-/// The fields are those of `State`.
+/// Returns the JSON for the topic `attributes`. Its fields have the same names as in `State`.
 fn attributes(state: &State) -> String {
     let texts = [("reason", &state.reason), ("since", &state.since), ("by", &state.by)];
     let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
@@ -378,11 +386,11 @@ mod tests {
         types::Revision,
     };
 
-    /// What the broker keeps, and the entities that Home Assistant has made of the configs.
+    /// Simulates the broker's retained messages, and the entities that Home Assistant creates from the configs.
     #[derive(Default)]
     struct Broker {
         retained: BTreeMap<String, String>,
-        /// Their platforms and names by their identifiers.
+        /// The platform and name of each entity, by identifier.
         entities: BTreeMap<String, (String, String)>,
     }
 
@@ -431,7 +439,7 @@ mod tests {
         publication
     }
 
-    /// Each device with its kind and state: `lamp output 40%`.
+    /// Adds a board. Each device is given as name, kind and state: `lamp output 40%`.
     fn board(house: &mut House, board: &str, devices: &[&str]) {
         let mut list = BTreeMap::new();
         for (at, device) in devices.iter().enumerate() {
@@ -459,7 +467,7 @@ mod tests {
         }
     }
 
-    /// What is sent after the house has changed.
+    /// Returns the messages for the latest changes of the registry.
     fn follow(publication: &mut Publication, house: &mut House) -> Vec<Message> {
         let changed = house.take_changed();
         publication.update(house, &changed)
@@ -521,7 +529,7 @@ mod tests {
         assert!(empty.retained.len() == broker.retained.len());
     }
 
-    /// It cannot tell whether it knows all devices of the others.
+    /// A board that is cut off cannot tell whether it knows all devices of other boards.
     #[test]
     fn a_board_that_is_cut_off_announces_its_own_devices() {
         let own = |names: &[&str]| {
@@ -556,7 +564,6 @@ mod tests {
         assert!(broker.names().is_empty() && broker.retained.is_empty(), "{:?}", broker.retained);
     }
 
-    /// A broker sends only the last config to a client that comes back.
     #[test]
     fn home_assistant_shows_the_names_that_people_give() {
         let (mut house, mut broker) = (House::new(None), Broker::default());
@@ -576,6 +583,7 @@ mod tests {
         }
     }
 
+    /// A broker sends only the last config to a client that reconnects.
     #[test]
     fn home_assistant_forgets_what_was_removed_while_it_was_off() {
         let (mut house, mut broker) = (House::new(None), Broker::default());
@@ -606,7 +614,7 @@ mod tests {
         board(&mut house, "hall", &["lamp output on"]);
         board(&mut house, "attic", &["lamp output on"]);
         broker.take(&publication(&broker).correct(&house, true));
-        // The publisher dies. The hall stays away, the attic has another name, and the button has become an output.
+        // The publisher dies. Then the hall goes offline, the attic is renamed, and the button becomes an output.
         let mut house = House::new(None);
         board(&mut house, "kitchen", &["light output on", "button output off"]);
         board(&mut house, "hall", &["lamp output on"]);
@@ -614,7 +622,7 @@ mod tests {
         board(&mut house, "roof", &["lamp output on"]);
         let before = broker.retained.clone();
         let mut next = publication(&broker);
-        // Without the majority, nothing is certain.
+        // Without a quorum, nothing may be removed.
         broker.take(&next.correct(&house, false));
         assert!(before.keys().all(|topic| broker.retained.contains_key(topic)));
         broker.take(&next.correct(&house, true));
@@ -625,7 +633,7 @@ mod tests {
         assert_eq!(broker.retained.keys().find(old), None);
     }
 
-    /// Clusters with released builds share the topics, and their boards do not list their devices.
+    /// Clusters of older versions share one prefix, and their boards do not list their devices.
     #[test]
     fn what_released_builds_have_published() {
         let mut broker = Broker::default();
@@ -650,7 +658,7 @@ mod tests {
         assert_eq!(broker.entities["solder-_____-_____"].1, "Насос", "it keeps its identifier");
         assert_eq!(broker.names().len(), 3);
         assert_eq!(broker.text("solder/shed/availability"), "online", "it may be of another cluster");
-        // This board is of the cluster, and away.
+        // Now the board belongs to this cluster, and is offline.
         let line = |user: &str| ListedLine { user: user.into(), ..ListedLine::default() };
         let lines = vec![line("solder fan"), line("")];
         house.hear_list("shed", Some(BoardList { lines, ..BoardList::default() }));

@@ -1,4 +1,5 @@
-//! The conversation with a broker: claim the topics, read what is retained, correct it, then publish changes and hear commands.
+//! The publisher's main loop. It claims the topics, reads and corrects the retained messages, and then publishes
+//! changes and receives commands.
 
 use std::{future::pending, pin::pin, rc::Rc, time::Duration};
 
@@ -24,22 +25,22 @@ use crate::{
     signal::{returning, within},
 };
 
-/// How long a session waits for the majority before it takes this server for cut off.
+/// How long a session waits for a quorum before it treats this server as cut off.
 const MAJORITY: Duration = Duration::from_secs(2);
 
-/// How long a broker may take until it has accepted a connection and its user.
+/// The time limit for connecting and logging in to the broker.
 const CONNECT: Duration = Duration::from_secs(10);
 
-/// Home Assistant says here that it has started.
+/// The topic on which Home Assistant announces that it has started.
 const BIRTH: &str = "homeassistant/status";
 
-/// Commands that are kept while retained messages are read.
+/// The maximum number of commands that are queued while retained messages are read.
 const COMMANDS_MAX: usize = 256;
 
 /// A command that may be older than this is dropped. It includes the two seconds between pings.
 const COMMAND_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// The pause after the majority was asked in vain.
+/// The pause between attempts to reach a quorum.
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct Publisher {
@@ -47,7 +48,7 @@ pub(super) struct Publisher {
     broker: Broker,
     /// See `claim::hardware_id`.
     hardware: String,
-    /// The user and password that the broker has accepted, as a place in `Broker::logins`.
+    /// The index in `Broker::logins` of the credentials that the broker has accepted.
     login: usize,
     follower: Follower,
     commands: Commands,
@@ -60,14 +61,14 @@ enum Event {
     Majority,
 }
 
-/// What a message from the broker leads to.
+/// The action that a message from the broker requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Next {
     Nothing,
-    /// A retained message has come late.
+    /// Correct the retained messages, because one of them arrived late.
     Correct,
-    /// Another board that published has gone, and what it did last may be wrong. Or Home Assistant has started: it removes the configs of
-    /// devices that were deleted there.
+    /// Read all retained messages again. Either another publisher has disconnected, and its last messages may be wrong.
+    /// Or Home Assistant has started, and it removes the configs of devices that a user deleted there.
     ReadAgain,
 }
 
@@ -89,7 +90,7 @@ impl Publisher {
         }
     }
 
-    /// Publishes until the connection ends. `Ok`: the next one uses other topics.
+    /// Publishes until the connection ends. `Ok` means that the claim has changed, and the caller should reconnect.
     pub(super) async fn serve(&mut self) -> Result<(), String> {
         let cluster = self.view.cluster().clone();
         let claim = Claim::of_cluster(&cluster, &self.hardware).await.map_err(|error| error.to_string())?;
@@ -160,7 +161,7 @@ impl Publisher {
         let hear = |received: Received| match topics.read(&received.topic) {
             Some(Topic::Device(_, Part::Set)) if later.len() < COMMANDS_MAX => later.push(received),
             None if received.topic == topics.cluster() && later.len() < COMMANDS_MAX => later.push(received),
-            // Another board publishes this now, so it is not certain what the broker keeps.
+            // Another board has just published to this topic, so its retained value is uncertain.
             _ if !received.is_retained => self.publication.learn(&received.topic, b""),
             _ => self.publication.learn(&received.topic, &received.text),
         };
@@ -170,7 +171,7 @@ impl Publisher {
         later.iter().try_for_each(|received| self.hear(claim, received).map(drop))
     }
 
-    /// `is_certain`: this server has heard everything that the cluster knows.
+    /// Corrects the retained messages. `is_certain` means that this server has applied all of the cluster's changes.
     async fn correct(&mut self, session: &mut Session, is_certain: bool) -> Result<(), String> {
         let house = self.view.look().await.map_err(|error| error.to_string())?;
         self.follower.take();
@@ -178,7 +179,7 @@ impl Publisher {
         session.publish(&messages).await
     }
 
-    /// Publishes changes, and carries out commands, until everything has to be read again.
+    /// Publishes changes and executes commands, until the retained messages must be read again.
     async fn publish(
         &mut self,
         session: &mut Session,
@@ -228,7 +229,7 @@ impl Publisher {
         let is_of_devices = *topic != topics.bridge() && *topic != topics.cluster() && topic != BIRTH;
         Ok(match topics.read(topic) {
             Some(Topic::Device(device, Part::Set)) => {
-                // A retained command is from another time.
+                // Ignore a retained command, because it may be arbitrarily old.
                 if !is_retained {
                     self.command(device, text, not_before.elapsed());
                 }
@@ -266,7 +267,7 @@ fn online(topics: &Topics) -> Message {
     Message { topic: topics.bridge(), text: ONLINE.to_owned() }
 }
 
-/// Waits until this server has heard everything that the cluster knows.
+/// Waits until this server has a quorum and has applied all of the cluster's changes.
 async fn majority(cluster: &Cluster) {
     while !cluster.is_current() || cluster.read_barrier().await.is_err() {
         Timer::after(RETRY).await;

@@ -1,4 +1,4 @@
-//! One connection with a broker, in MQTT 3.1.1, which all of them speak.
+//! One connection to a broker. It uses MQTT 3.1.1, which all brokers support.
 
 use std::{
     collections::VecDeque,
@@ -26,11 +26,11 @@ use super::{
 };
 use crate::signal::{moment, returning, within};
 
-/// A broker that says nothing for one and a half times as long is gone.
+/// The keep-alive interval. A broker that is silent for one and a half intervals is considered down.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// MQTT 3.1.1 has no timestamps, but TCP keeps order. So a message cannot be older than the last ping that was answered before it.
-/// The publisher pings this often to know the age of commands.
+/// MQTT 3.1.1 has no timestamps, but TCP keeps order. So a message cannot be older than the last ping that was answered
+/// before it. The publisher pings this often to know the age of commands.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) const LOGIN_REFUSED: &str = "the broker refuses the user and password in `mqtt`";
@@ -38,10 +38,10 @@ pub(super) const LOGIN_REFUSED: &str = "the broker refuses the user and password
 /// The largest message that is read: the config of a board with 1000 devices.
 const MESSAGE_BYTES_MAX: u32 = 2 << 20;
 
-/// A broker that has sent no retained message for this long has sent all of them.
+/// If no retained message arrives for this long, the broker is assumed to have sent them all.
 const QUIET: Duration = Duration::from_millis(300);
 
-/// How long retained messages are awaited. Later ones are taken into account when they come.
+/// The time limit for reading retained messages. Messages that arrive later are still processed.
 const READ: Duration = Duration::from_secs(30);
 
 pub(super) struct Session {
@@ -55,7 +55,7 @@ pub(super) struct Session {
     /// When the last answered ping was sent.
     confirmed: Instant,
     responder: Option<Responder>,
-    /// What one read of the connection has brought.
+    /// The received messages that the caller has not taken yet.
     received: Vec<Received>,
 }
 
@@ -65,9 +65,9 @@ pub(super) struct Responder {
     pub(super) reply: Box<dyn Fn() -> Message>,
 }
 
-/// What happens next on the connection.
+/// The next event on the connection.
 pub(super) enum Input {
-    /// Empty: the broker has closed it.
+    /// Received bytes. Empty if the broker has closed the connection.
     Bytes(Vec<u8>),
     Due(TimerKind),
 }
@@ -76,14 +76,15 @@ pub(super) enum Input {
 pub(super) struct Received {
     pub(super) topic: String,
     pub(super) text: Vec<u8>,
-    /// The broker has kept it. Otherwise it has just been published.
+    /// The broker sent this from its retained messages. Otherwise the message was just published.
     pub(super) is_retained: bool,
     /// The broker sent the message after this time.
     pub(super) not_before: Instant,
 }
 
 impl Session {
-    /// `will`: the topic that says `offline` once the connection is lost. Errors: `LOGIN_REFUSED`, or another sentence.
+    /// Connects and logs in. The broker publishes `offline` to the topic `will` if the connection is lost. The error is
+    /// `LOGIN_REFUSED` or another message for the user.
     pub(super) async fn open(
         broker: &Broker,
         login: Option<&(String, String)>,
@@ -145,7 +146,7 @@ impl Session {
 
     pub(super) async fn subscribe(&mut self, filters: &[String]) -> Result<(), String> {
         let id = self.connection.acquire_packet_id().map_err(told)?;
-        // Brokers delay messages of higher qualities until others are acknowledged, so a ping could overtake them.
+        // At a higher QoS, brokers delay messages until earlier ones are acknowledged, so a ping could overtake them.
         let entry =
             |topic: &String| SubEntry::new(&**topic, SubOpts::new().set_qos(Qos::AtMostOnce)).map_err(told);
         let entries = filters.iter().map(entry).collect::<Result<Vec<_>, _>>()?;
@@ -162,17 +163,18 @@ impl Session {
         self.follow(events).await
     }
 
-    /// Subscribes, and passes on what comes until all retained messages are here.
+    /// Subscribes to the filters, and passes messages to `hear` until all retained messages have arrived.
     ///
-    /// MQTT 3.1.1 does not say when that is. Most brokers answer in order, so the answer to a ping comes after the messages. Some send
-    /// retained messages from a task of their own: for them, there must also have been none for a while.
+    /// MQTT 3.1.1 does not mark the end of the retained messages. Most brokers respond in order, so the response to a
+    /// ping follows those messages. Some brokers send retained messages from a separate task, so this also waits for a
+    /// quiet period.
     pub(super) async fn read(
         &mut self,
         filters: &[String],
         mut hear: impl FnMut(Received),
     ) -> Result<(), String> {
         let end = Instant::now() + READ;
-        // One after the other: brokers drop messages if too many wait for one client.
+        // Subscribe to one filter at a time, because brokers drop messages if too many are queued for one client.
         for filter in filters {
             self.subscribe(std::slice::from_ref(filter)).await?;
             self.answer(end, &mut hear).await?;
@@ -194,7 +196,7 @@ impl Session {
         Ok(())
     }
 
-    /// Waits until the broker has answered a ping. True: retained messages came before that.
+    /// Sends a ping and waits for the response. Returns true if retained messages arrived first.
     async fn answer(&mut self, end: Instant, hear: &mut impl FnMut(Received)) -> Result<bool, String> {
         let mut has_more = false;
         let events = self.connection.checked_send(v3_1_1::Pingreq::new());
@@ -210,7 +212,7 @@ impl Session {
         }
     }
 
-    /// Passes on what comes until then.
+    /// Passes all messages to `hear` until `end`.
     pub(super) async fn hear_until(
         &mut self,
         end: Instant,
@@ -222,7 +224,7 @@ impl Session {
         Ok(())
     }
 
-    /// Waits for a message that `select` accepts, and drops all others. `None`: the time is over.
+    /// Waits for a message that `select` accepts, and drops all others. Returns `None` on timeout.
     pub(super) async fn find<T>(
         &mut self,
         end: Instant,
@@ -236,7 +238,7 @@ impl Session {
         Ok(None)
     }
 
-    /// False: the time is over.
+    /// Waits for one event and processes it. Returns false on timeout.
     async fn wait(&mut self, end: Instant) -> Result<bool, String> {
         let late = returning(moment(Some(end)), Ok(None));
         match or(async { self.input().await.map(Some) }, late).await? {
@@ -263,7 +265,7 @@ impl Session {
         self.follow(events).await
     }
 
-    /// Only waits: nothing is lost if it is dropped.
+    /// Waits for the next event without processing it. Cancel-safe.
     pub(super) async fn input(&mut self) -> Result<Input, String> {
         let probe =
             (self.responder.is_some() && self.pings.is_empty()).then(|| self.confirmed + PROBE_INTERVAL);
@@ -315,7 +317,7 @@ impl Session {
             self.stream.write_all(bytes).await?;
             self.stream.flush().await
         };
-        // Pings have to wait for this, too, so it needs a limit of its own.
+        // A blocked write also blocks pings, so it needs its own timeout.
         let written = within(KEEP_ALIVE, written).await.ok_or("the broker has taken no message for 30 s")?;
         written.map_err(|error| wire::told(&error))
     }

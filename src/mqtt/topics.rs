@@ -1,19 +1,19 @@
-//! The topics of one cluster, and how the names of boards and devices stand in them.
+//! The topics of one cluster, and how board and device names are encoded in them.
 //!
 //! | topic | retained | holds |
 //! |---|---|---|
 //! | `solder/kitchen/lamp` | yes | the state |
-//! | `solder/kitchen/lamp/level` | yes | of an output that dims: its level in percent |
-//! | `solder/kitchen/lamp/availability` | yes | `online`, or `offline`: the device has failed |
-//! | `solder/kitchen/lamp/attributes` | yes | JSON: why, since when and by what |
-//! | `solder/kitchen/lamp/set` | never | a command: a retained one would switch the lamp at each start |
-//! | `solder/kitchen/availability` | yes | `online`, or `offline`: the board is away |
-//! | `solder/bridge` | yes | the same for the board that publishes; by its last will |
-//! | `solder/cluster` | yes | the mark of the cluster to which these topics belong, see `claim` |
+//! | `solder/kitchen/lamp/level` | yes | the level of a dimmable output, in percent |
+//! | `solder/kitchen/lamp/availability` | yes | `online`, or `offline` if the device has failed |
+//! | `solder/kitchen/lamp/attributes` | yes | JSON with `reason`, `since`, `by` and `wanted` |
+//! | `solder/kitchen/lamp/set` | never | a command. A retained command would switch the lamp at each start |
+//! | `solder/kitchen/availability` | yes | `online`, or `offline` if the board is offline |
+//! | `solder/bridge` | yes | `online`, or `offline` as the last will of the publishing board |
+//! | `solder/cluster` | yes | the mark of the cluster that owns these topics, see `claim` |
 //! | `solder/publisher-query`, `solder/publisher-reply` | never | see `election` |
 //!
-//! A name is one level, and two names are never the same one. What a topic cannot have is written as `,` and two hexadecimal digits for
-//! each byte: `a+b` is `a,2Bb`.
+//! Each name is exactly one topic level, and different names never map to the same level. A character that is not
+//! allowed in a topic is escaped as `,` and two hexadecimal digits per byte, so `a+b` becomes `a,2Bb`.
 
 use std::fmt::Write as _;
 
@@ -44,7 +44,7 @@ const PARTS: [(Part, &str); 4] = [
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
-    /// Its availability.
+    /// The availability topic of a board.
     Board(String),
     Device(DeviceName, Part),
 }
@@ -78,7 +78,7 @@ impl Topics {
         format!("{}/+/+/set", self.prefix)
     }
 
-    /// What together matches all retained topics of boards and devices, and no command.
+    /// Returns filters that together match all retained topics of boards and devices, but no command topic.
     pub(super) fn retained(&self) -> [String; 4] {
         let prefix = &self.prefix;
         let of_devices = [Part::Level, Part::Availability, Part::Attributes].map(Part::name);
@@ -92,7 +92,7 @@ impl Topics {
 
     pub(super) fn device(&self, device: &DeviceName, part: Part) -> String {
         let name = match escape(&device.name) {
-            // This topic is the board's own.
+            // Escape this name, because the topic would collide with the board's availability.
             name if name == AVAILABILITY => name.replacen('a', ",61", 1),
             name => name,
         };
@@ -100,7 +100,7 @@ impl Topics {
         if part == Part::State { topic } else { format!("{topic}/{}", part.name()) }
     }
 
-    /// `None`: it is no topic of a board or device of this cluster.
+    /// Parses a topic. Returns `None` unless it belongs to a board or device of this cluster.
     pub(super) fn read(&self, topic: &str) -> Option<Topic> {
         let mut levels = topic.strip_prefix(&self.prefix)?.strip_prefix('/')?.split('/');
         let (board, name, part) = (unescape(levels.next()?)?, levels.next()?, levels.next());
@@ -126,12 +126,13 @@ fn is_hexadecimal(byte: u8) -> bool {
     byte.is_ascii_digit() || (b'A'..=b'F').contains(&byte)
 }
 
-/// Does the text begin like an escaped byte?
+/// Tells whether the text starts with an escape sequence.
 fn is_escape(text: &[u8]) -> bool {
     matches!(text, [b',', high, low, ..] if is_hexadecimal(*high) && is_hexadecimal(*low))
 }
 
-/// Brokers may refuse control characters and those that Unicode has for no text (MQTT 3.1.1, 1.5.3).
+/// Tells whether a character must be escaped. Brokers may reject control characters and Unicode noncharacters (MQTT
+/// 3.1.1, 1.5.3).
 fn is_refused(char: char) -> bool {
     let code = u32::from(char);
     "+#/".contains(char)

@@ -1,4 +1,4 @@
-//! The bytes of a connection with a broker, plain or by TLS, and why a handshake failed.
+//! The byte stream to a broker, with or without TLS. Also turns TLS errors into messages that suggest a fix.
 
 use std::{io, net::TcpStream, sync::Arc, time::SystemTime};
 
@@ -17,7 +17,7 @@ use crate::{
 
 use super::{Broker, Tls};
 
-/// Why a handshake ends without a common version or cipher.
+/// The message for a handshake that finds no common version or cipher.
 const TOO_OLD: &str =
     "the broker supports neither TLS 1.3 nor TLS 1.2 with ECDHE: update it, or change its settings";
 
@@ -25,10 +25,10 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// What a session reads from and writes to.
+/// The stream that a session reads from and writes to.
 pub(super) type Wire = Box<dyn Stream>;
 
-/// Makes the handshake, if the broker has TLS. Errors: a sentence.
+/// Performs the TLS handshake, if TLS is configured. The error is a message for the user.
 pub(super) async fn secure(socket: Async<TcpStream>, broker: &Broker) -> Result<Wire, String> {
     if broker.tls == Tls::Off {
         return Ok(Box::new(socket));
@@ -52,10 +52,10 @@ fn config(tls: &Tls) -> Result<ClientConfig, String> {
     Trust::Listed(trusted).config(None)
 }
 
-/// A sentence for an error of an established connection.
+/// Describes an error on an established connection.
 pub(super) fn told(error: &io::Error) -> String {
     match tls_error(error) {
-        // By TLS 1.3, a broker checks clients after they have finished the handshake.
+        // In TLS 1.3, a broker rejects a client only after the client has finished the handshake.
         Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => {
             "the broker wants a certificate of its clients, and Solder has none for brokers: let it accept a user and password \
              (mosquitto: require_certificate false)"
@@ -76,7 +76,7 @@ fn explain(error: &io::Error, broker: &Broker) -> String {
             Error::PeerIncompatible(_)
             | Error::AlertReceived(AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure),
         ) => TOO_OLD.to_owned(),
-        // What Mosquitto does at a port without TLS.
+        // Mosquitto closes the connection if the port does not use TLS.
         None if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) => {
             format!(
                 "the broker has ended the TLS handshake: check whether port {} is for TLS; brokers usually have it at 8883",
@@ -91,10 +91,10 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref().and_then(|error| error.downcast_ref())
 }
 
-/// Why the broker's certificate is not accepted, and what to do.
+/// Explains why the broker's certificate was rejected, and how to fix that.
 fn distrust(error: &CertificateError, broker: &Broker) -> String {
     match error {
-        // The second: a CA of the same name has another key.
+        // `BadSignature` means that a trusted CA has the same name but a different key.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => match &broker.tls {
             Tls::Ca(file) => format!(
                 "its certificate was signed by another CA than that in {}: put the certificate of the broker's CA there",
@@ -107,7 +107,7 @@ fn distrust(error: &CertificateError, broker: &Broker) -> String {
         CertificateError::ExpiredContext { time, not_after } => {
             expired(*time, *not_after, Clock(SystemTime::now).plausible().is_some())
         }
-        // webpki has no type of its own for these here.
+        // These webpki errors have no variant in `CertificateError`.
         other if has(other, "UnsupportedCertVersion") => {
             "its certificate has X.509 version 1, which names no host: make one with a subjectAltName (openssl x509 -extfile)".to_owned()
         }
@@ -122,7 +122,7 @@ fn has(error: &CertificateError, name: &str) -> bool {
     format!("{error:?}").contains(name)
 }
 
-/// `presented`: as webpki writes them, such as `DnsName("broker")`.
+/// `presented` holds the certificate's names in webpki's format, such as `DnsName("broker")`.
 fn wrong_name(presented: &[String], host: &str) -> String {
     let bare = |name: &String| {
         let inner = name.split_once('(').map_or(&**name, |(_, inner)| inner);
@@ -139,7 +139,8 @@ fn wrong_name(presented: &[String], host: &str) -> String {
     }
 }
 
-/// A clock before the date of this release is not used, see `tls`.
+/// Describes an expired certificate. If the clock is earlier than this version's release date, `tls` uses that date
+/// instead.
 fn expired(now: UnixTime, end: UnixTime, is_clock_set: bool) -> String {
     let day = |time: UnixTime| utc(time.as_secs())[..10].to_owned();
     let (now, end) = (day(now), day(end));
@@ -184,7 +185,7 @@ mod tests {
         }
     }
 
-    /// Connects with a broker that shows this certificate and says one byte.
+    /// Connects to a broker that presents this certificate and sends one byte.
     fn connect(certificate: &rcgen::Certificate, key: &KeyPair, tls: Tls) -> Result<(), String> {
         let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
         let shown = tls::Listening {

@@ -1,15 +1,17 @@
-//! pigpiod's protocol, so that programs made for it (gpiozero, pigpio.py, Node-RED) use the lines of this board, or of another.
+//! A server for the pigpiod protocol. It lets pigpio clients (gpiozero, pigpio.py, Node-RED) use the lines of this
+//! board or of another board.
 //!
 //! ```text
-//!   TCP --Call--> Session --PinCall--> Pins --+--> here:  the agent of this board's devices
-//!                    ^                        '--> there: the keys of another board's devices
+//!   TCP --Call--> Session --PinCall--> Pins --+--> Here:  the agent of this board's devices
+//!                    ^                        '--> There: the keys of another board's devices
 //!                    '--Report-- Notifier <------ levels
 //! ```
 //!
-//! - Writes act at once, and a read after a write agrees with it. The cluster is told after two seconds without a write.
-//! - Only numbers that pigpio knows are answered. After anything else the connection is closed, so that no web page can send a command
-//!   inside its own protocol.
-//! - Files and shell commands, which pigpiod offers too, are never served.
+//! - Writes take effect immediately, and a later read returns the written level. The level is published to the cluster
+//!   after two seconds without a write.
+//! - A command number outside pigpio's range closes the connection. This keeps a web page from smuggling a command
+//!   inside another protocol, such as HTTP.
+//! - pigpiod's file and shell commands are never served.
 
 mod notifier;
 mod pins;
@@ -27,20 +29,20 @@ use smol::LocalExecutor;
 pub use self::pins::{Elsewhere, Pins};
 use self::session::Server;
 
-/// Connections at one time. Each program has two or three.
+/// The maximum number of concurrent connections. Each client program opens two or three.
 const CONNECTIONS_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Where to listen, and for which board's lines; `None`: this one's.
+    /// The addresses to listen on, each with the board whose lines it serves. `None` means this board.
     pub listen: Vec<(SocketAddr, Option<String>)>,
     /// Other machines that may connect.
     pub allow: Vec<IpAddr>,
-    /// The first write of a connection does not switch an output off: some programs write zeros when they start.
+    /// A connection's first write to a line cannot switch it off, because some programs write zeros when they start.
     pub keeps_first: bool,
 }
 
-/// Binds the address. Errors: one line.
+/// Binds the address. The error is a one-line message for the user.
 pub fn bind(address: SocketAddr) -> Result<TcpListener, String> {
     TcpListener::bind(address).map_err(|error| format!("--pigpio cannot listen on {address}: {error}"))
 }
@@ -65,7 +67,7 @@ pub async fn serve(
     loop {
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
-            // The client has gone already, or no descriptor is free.
+            // The client has already disconnected, or the process is out of file descriptors.
             Err(error) => {
                 log::debug!("a client of --pigpio was not accepted: {error}");
                 async_io::Timer::after(std::time::Duration::from_millis(100)).await;

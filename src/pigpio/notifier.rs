@@ -1,11 +1,13 @@
-//! Tells clients of changes: handles with their lines, watchdogs, and a sign of life once a minute.
+//! Sends pigpio notifications: level changes of watched lines, watchdog timeouts, and a keep-alive once a minute.
 //!
-//! A report has the levels of all lines, and a client finds the edge by comparing it with the report before. So the client misses the
-//! first edge of a line that has changed since then without a report. pigpio.py compares from the moment of its connection on, and all
-//! clients do once they watch a line: they get the changes of all lines, and ignore those of lines that they do not watch.
+//! A report holds the levels of all lines, and a client detects edges by comparing it with the previous report. If a
+//! line has changed without a report, the client misses that line's first edge. pigpio.py starts comparing when it
+//! connects, and every client compares once it watches a line. So these clients get reports for all lines, and ignore
+//! the lines that they do not watch.
 //!
-//! pigpio.py also takes reports in a thread of its own. A program that sets a pull and watches the line next is quicker than that thread,
-//! which would then take the pull for an edge. So a call that has changed such a line is answered `TAKING` later.
+//! pigpio.py also reads reports in a separate thread. A program that sets a pull resistor and then watches the line is
+//! faster than that thread, which would then mistake the pull for an edge. So if a call changes an unwatched line, its
+//! response is delayed by `TAKING`.
 
 use std::{
     cell::{OnceCell, RefCell},
@@ -22,15 +24,15 @@ use crate::{
     signal::{Signal, moment, returning},
 };
 
-/// As many as pigpio has.
+/// The maximum number of notification handles, matching pigpio's limit.
 const HANDLES_MAX: u32 = 256;
 
-/// Reports that a client has not read yet. The oldest are lost first, which it sees by their numbers.
+/// The maximum number of unread reports per client. The oldest are dropped first, which the sequence numbers reveal.
 const REPORTS_MAX: usize = 256;
 
 const ALIVE: Duration = Duration::from_secs(60);
 
-/// The time in which a client takes a report.
+/// The time that a client is given to process a report.
 pub(super) const TAKING: Duration = Duration::from_millis(10);
 
 pub(super) struct Notifier {
@@ -47,15 +49,16 @@ struct State {
     levels: Levels,
     handles: BTreeMap<u32, Handle>,
     watchdogs: BTreeMap<u32, Watchdog>,
-    /// The changes of lines that a client compares and does not watch yet.
+    /// Counts the changes of lines that a client compares but does not watch yet.
     unwatched: u64,
 }
 
+/// A client's subscription to the lines in the bit mask `lines`.
 struct Handle {
     lines: Levels,
     /// The client compares each report with the levels that it knew before.
     compares: bool,
-    /// It does not know yet how lines have changed that it does not watch.
+    /// An unwatched line has changed, and the client has not received a report of that yet.
     is_behind: bool,
     told: Instant,
     reports: Sender<(u16, Report)>,
@@ -69,10 +72,10 @@ struct Watchdog {
 
 impl Handle {
     fn tell(&mut self, now: Instant, report: Report) {
-        // Lost reports keep their numbers.
+        // Dropped reports still use up a sequence number.
         self.sequence = self.sequence.wrapping_add(1);
         self.told = now;
-        // Clients do not compare the levels of a watchdog or a sign of life.
+        // Clients ignore the levels in watchdog and keep-alive reports.
         self.is_behind &= report.flags != 0;
         let _ = self.reports.force_send((self.sequence, report));
     }
@@ -84,13 +87,13 @@ impl Notifier {
         Notifier { begun, state: RefCell::default(), poke: Signal::new(), changes: OnceCell::new() }
     }
 
-    /// Microseconds, which begin anew every 72 minutes.
+    /// Returns pigpio's tick: a microsecond counter that wraps around every 72 minutes.
     pub(super) fn tick(&self) -> u32 {
         self.begun.elapsed().as_micros() as u32
     }
 
-    /// A handle that watches nothing yet. `known` are the levels from which its client compares, if it has read them. `None`: all are in
-    /// use.
+    /// Opens a handle that watches no lines yet. `known` holds the levels that the client last read, if any. The client
+    /// compares reports with those levels. Returns `None` if all handles are in use.
     pub(super) fn open(&self, known: Option<Levels>) -> Option<(u32, Receiver<(u16, Report)>)> {
         let mut state = self.state.borrow_mut();
         let free = (0..HANDLES_MAX).find(|handle| !state.handles.contains_key(handle))?;
@@ -119,7 +122,7 @@ impl Notifier {
         found.is_some()
     }
 
-    /// Zero ends the watchdog of a line.
+    /// Sets the watchdog of a line. A timeout of zero removes it.
     pub(super) fn guard(&self, line: u32, timeout: Duration) {
         let watchdogs = &mut self.state.borrow_mut().watchdogs;
         if timeout.is_zero() {
@@ -130,7 +133,7 @@ impl Notifier {
         self.poke.raise();
     }
 
-    /// How often a line has changed that a client compares and does not watch yet.
+    /// Returns the number of changes of lines that a client compares but does not watch yet.
     pub(super) fn unwatched(&self) -> u64 {
         self.state.borrow().unwatched
     }
@@ -192,7 +195,7 @@ impl Notifier {
         }
     }
 
-    /// Sends what the time brings.
+    /// Sends the watchdog and keep-alive reports that are due.
     fn look(&self) {
         let (now, tick) = (Instant::now(), self.tick());
         let mut state = self.state.borrow_mut();
@@ -231,7 +234,7 @@ mod tests {
         assert!(notifier.watch(handle, 0b100));
         notifier.changed(0b001);
         assert_eq!(levels(&reports), [0b101, 0b001]);
-        // The same for a line that is watched later.
+        // This also holds for a line that is watched later.
         notifier.changed(0b011);
         notifier.catch_up();
         assert!(notifier.watch(handle, 0b110));

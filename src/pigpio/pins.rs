@@ -1,4 +1,4 @@
-//! The lines that a listener serves: those of this board, or another board's devices by their keys.
+//! Routes pigpio calls to this board's agent, or to another board through the keys of its devices.
 
 use std::{
     cell::RefCell,
@@ -20,16 +20,17 @@ use crate::{
     types::{Error, KeyRange, LeaseId, Revision, TxnRequest},
 };
 
-/// Changes that the notifier has not taken yet. It always gets the newest.
+/// The capacity of the queue of changes for the notifier. If the queue is full, the oldest change is dropped.
 const CHANGES_MAX: usize = 64;
 
-/// What pigpio answers for lines without PWM, in hertz.
+/// The frequency in hertz that pigpio reports for lines without PWM.
 const FREQUENCY: u32 = 800;
 
-/// How long another board may take to make a device of a free line.
+/// How long another board may take to turn a free line into a device.
 const CLAIM: Duration = Duration::from_secs(3);
 
-/// How long a program has to make an output of a line again.
+/// The delay before an output becomes an input. Within this time, a client can cancel the change by requesting an
+/// output again.
 const TURN: Duration = Duration::from_secs(2);
 
 pub enum Pins {
@@ -53,36 +54,37 @@ impl Pins {
     }
 }
 
-/// The devices of another board.
+/// A proxy for the lines of another board. It caches that board's reports, and sends commands through the cluster.
 pub struct Elsewhere {
     cluster: Cluster,
     board: String,
-    /// By the numbers of their lines.
+    /// The cached state of each line, by line number.
     known: RefCell<BTreeMap<u32, Known>>,
-    /// Lines that the board does not let others drive, or does not have.
+    /// Lines that the board does not have, or does not allow clients to use.
     refused: RefCell<BTreeSet<u32>>,
-    /// It is closed by the next change, for which calls wait, and another one takes its place.
+    /// Calls wait on this channel for the next report. Each report closes the channel and replaces it.
     next_change: RefCell<(Sender<()>, Receiver<()>)>,
     changes: (Sender<Levels>, Receiver<Levels>),
-    /// Free lines that are outputs, and that programs want as inputs.
+    /// Free lines that are outputs, and that clients have asked to become inputs.
     wanted_inputs: RefCell<BTreeSet<u32>>,
-    /// The same lines, in the order of the calls.
+    /// The lines of `wanted_inputs`, queued in the order of the calls.
     turning: (Sender<u32>, Receiver<u32>),
 }
 
+/// The cached state of one line of the other board.
 #[derive(Clone)]
 struct Known {
     name: String,
     is_output: bool,
     is_on: bool,
-    /// The newest command that the board has taken into account.
+    /// The revision of the newest command that the board has processed.
     set: Revision,
-    /// It was written here, and the board has not reported it yet.
+    /// This state comes from a write on this server, and the board has not reported it yet.
     is_written: bool,
 }
 
 impl Known {
-    /// No device of that board's settings has the line, so programs choose its direction.
+    /// Tells whether the line is missing from the board's config, so that clients may choose its direction.
     fn is_free(&self, line: u32) -> bool {
         self.name == format!("GPIO{line}")
     }
@@ -122,7 +124,7 @@ impl Elsewhere {
                     None => self.listed(line).await.ok_or(PinError::Missing)?,
                 };
                 let set = self.set(&name, &level.to_string()).await?;
-                // What the board reports soon.
+                // Cache the state that the board is about to report.
                 let written = Known { name, is_output: true, is_on: level.is_on(), set, is_written: true };
                 self.known.borrow_mut().insert(line, written);
                 self.wanted_inputs.borrow_mut().remove(&line);
@@ -151,9 +153,9 @@ impl Elsewhere {
                 Some(_) => Ok(0),
                 None => Err(PinError::Missing),
             },
-            // The settings of that board say it.
+            // The other board's config determines the debounce time.
             PinCall::Filter(line, _) => known(line).map(|_| 0).ok_or(PinError::Missing),
-            // Its pulses are not among the keys of a device.
+            // The keys of a device do not describe its pulses, so only 0 % and 100 % are supported.
             PinCall::SetShare(line, level) if level == Level::OFF || level == Level::ON => {
                 Box::pin(self.call(PinCall::Write(line, level))).await
             }
@@ -165,7 +167,8 @@ impl Elsewhere {
         }
     }
 
-    /// The device that has the line, by the list of its board, or the name of the free line. `None`: the board has published nothing.
+    /// Returns the device that uses the line according to the board's list, or else the name of the free line. Returns
+    /// `None` if the board has published no list.
     async fn listed(&self, line: u32) -> Option<String> {
         let key = KeyRange::single(BoardList::key(&self.board));
         let (rows, _) = self.cluster.read_here(key).await.ok()?;
@@ -175,12 +178,14 @@ impl Elsewhere {
         Some(owner.map_or(free, |(name, _)| name))
     }
 
-    /// Lets the board make an output or input of a free line, and waits until it has: programs read the line next.
+    /// Asks the board to make a free line an input or output. Waits for the result, because clients usually read the
+    /// line next.
     async fn claim(&self, line: u32, command: &str) -> Result<u32, PinError> {
         self.refused.borrow_mut().remove(&line);
         let set = match self.listed(line).await {
             Some(name) if name == format!("GPIO{line}") => self.set(&name, command).await?,
-            // A device of the settings that its board has not reported yet: a command for its line would only be refused.
+            // The line may belong to a configured device that has not been reported yet. The board would reject a
+            // command for it.
             _ => Revision(0),
         };
         let is_done = || self.known.borrow().get(&line).is_some_and(|known| known.set >= set);
@@ -194,8 +199,8 @@ impl Elsewhere {
         if self.known.borrow().contains_key(&line) { Ok(0) } else { Err(PinError::Missing) }
     }
 
-    /// gpiozero ends the pull of each line before it sets one. An input that floats in between would seem pressed, so a pull lasts until
-    /// the other one is wanted.
+    /// Sets a pull resistor, but ignores requests to remove it. gpiozero removes a line's pull before it sets a new
+    /// one, and the floating input would look pressed in between.
     async fn pull(&self, line: u32, bias: Bias) -> Result<u32, PinError> {
         match bias {
             Bias::PullUp => self.claim(line, "input pull-up").await,
@@ -224,24 +229,24 @@ impl Elsewhere {
     }
 
     fn tell(&self) {
-        // The notifier listens as long as this exists. If the queue is full, it misses the oldest.
+        // The notifier listens for as long as `self` exists. If the queue is full, the oldest change is dropped.
         let _ = self.changes.0.force_send(self.levels());
     }
 
-    /// gpiozero makes an input of each line first, also where it drives a lamp that is on. So an output becomes an input only if
-    /// it is still wanted as one after a while.
+    /// Turns outputs into inputs after a delay, if clients still want that. gpiozero first makes every line an input,
+    /// even a line that drives a lamp that is on.
     async fn turn(&self) {
         while let Ok(line) = self.turning.1.recv().await {
             Timer::after(TURN).await;
             if self.wanted_inputs.borrow().contains(&line) {
-                // The log has the error, and the program sees that the line is an output.
+                // The error is already logged, and the client sees that the line is still an output.
                 let _ = self.claim(line, "input").await;
                 self.wanted_inputs.borrow_mut().remove(&line);
             }
         }
     }
 
-    /// Follows the board's devices, also while that board is away.
+    /// Keeps the cache of the board's devices up to date. It continues while that board is offline.
     pub async fn follow(self: Rc<Self>) {
         let watching = async {
             loop {
@@ -268,7 +273,7 @@ impl Elsewhere {
 
     fn hear(&self, record: &RevRecord) {
         let Some((device, Part::Info)) = DeviceName::of_key(&record.key) else { return };
-        // A board that is away keeps its last levels.
+        // An offline board keeps its last known levels.
         let Some(info) = Report::parse(&record.value) else { return };
         let number = |line: &str| line.strip_prefix("GPIO").and_then(|line| line.parse().ok());
         if let (Some(line), Ok(state)) = (number(&info.device.line), level(&info.state)) {
@@ -281,7 +286,7 @@ impl Elsewhere {
                 is_written: false,
             };
             let mut all = self.known.borrow_mut();
-            // A report that is older than the newest write would undo that for a moment.
+            // Ignore a report that is older than the newest write, because it would briefly undo that write.
             if all.get(&line).is_none_or(|newest| !newest.is_written || newest.set <= known.set) {
                 all.insert(line, known);
             }

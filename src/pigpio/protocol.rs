@@ -1,15 +1,15 @@
-//! The bytes: requests, answers, reports.
+//! The wire format of pigpiod's requests, responses and notification reports. All integers are little-endian.
 //!
 //! ```text
-//!   request   command u32, p1 u32, p2 u32, bytes that follow u32      all little endian
-//!   answer    command, p1, p2, result i32; a negative result is an error
+//!   request   command u32, p1 u32, p2 u32, length of the extension that follows u32
+//!   response  command, p1, p2, result i32; a negative result is an error
 //!   report    sequence u16, flags u16, tick u32, levels u32
 //! ```
 
-/// The longest extension that is read. Those of the commands that are served are shorter.
+/// The maximum length of an extension. All supported commands have shorter extensions.
 pub(super) const EXTENSION_MAX: u32 = 4096;
 
-/// The highest number of a command that pigpio has.
+/// The highest command number that pigpio defines.
 const COMMAND_MAX: u32 = 119;
 
 pub(super) const CALL_BYTES: usize = 16;
@@ -43,7 +43,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// `None`: that is not pigpio's protocol.
+    /// Returns `None` if the bytes are not a pigpio request.
     pub(super) fn parse(bytes: &[u8; CALL_BYTES]) -> Option<Call> {
         let word = |place: usize| {
             u32::from_le_bytes([bytes[place], bytes[place + 1], bytes[place + 2], bytes[place + 3]])
@@ -69,10 +69,10 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Nothing has changed for a minute.
+    /// The flag of a keep-alive report, which is sent after a minute without reports.
     pub(super) const ALIVE: u16 = 1 << 6;
 
-    /// This line has not changed for as long as its watchdog waits.
+    /// Returns the flags of a report that says that this line's watchdog has timed out.
     pub(super) fn watchdog(line: u32) -> u16 {
         1 << 5 | (line & 31) as u16
     }

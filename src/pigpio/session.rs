@@ -1,4 +1,4 @@
-//! The commands of one connection.
+//! Serves one pigpio connection: executes its commands, and sends its notification reports.
 
 use std::{
     cell::RefCell,
@@ -26,19 +26,19 @@ use crate::{
     devices::{Bias, Levels, PinCall, PinError},
 };
 
-/// The lines that pigpio knows.
+/// The number of lines that pigpio supports.
 const LINES: u32 = 54;
-/// Those that programs may use, and that reports have bits for.
+/// The number of "user GPIOs": the lines that programs may use, and that reports have bits for.
 const LINES_OF_USERS: u32 = 32;
 
-/// What pigpio says of its version and board: 79 is its newest, and this is a Raspberry Pi 4.
+/// The version and hardware revision to report. 79 is pigpio's newest version, and the revision is a Raspberry Pi 4.
 const VERSION: i32 = 79;
 const HARDWARE: i32 = 0x00c0_3111;
 
-/// The silence after which a client is asked whether it is still there.
+/// The idle time after which TCP keep-alive probes start.
 const GONE: Duration = Duration::from_secs(60);
 
-/// The levels between off and on, unless a program sets another number.
+/// The default PWM range, which is the duty cycle value that means fully on.
 const RANGE: u32 = 255;
 const SERVO_PULSES: (u32, u32) = (500, 2500);
 const WATCHDOG_MS_MAX: u32 = 60_000;
@@ -48,22 +48,23 @@ const FILTER_US_MAX: u32 = 300_000;
 pub(super) struct Server {
     pins: Pins,
     notifier: Notifier,
-    /// By line, where it is not `RANGE`.
+    /// The PWM ranges that clients have set, by line. All other lines use `RANGE`.
     ranges: RefCell<BTreeMap<u32, u32>>,
     keeps_first: bool,
 }
 
-/// What belongs to one connection.
+/// The state of one connection.
 #[derive(Default)]
 struct Session {
-    /// The handles that it has opened.
+    /// The notification handles that the client has opened.
     handles: BTreeSet<u32>,
     reports: Option<Receiver<(u16, Report)>>,
-    /// The lines that it has written.
+    /// The lines that the client has written.
     written: BTreeSet<u32>,
-    /// Outputs of the settings that it has closed. It finds inputs there, so that it can use them again like free lines.
+    /// Configured outputs that the client has tried to make inputs, as it does when it closes a line. They are reported
+    /// as inputs, so that the client can reuse them like free lines.
     closed: BTreeSet<u32>,
-    /// The levels that it has read last.
+    /// The levels that the client last read.
     levels: Option<Levels>,
 }
 
@@ -83,7 +84,7 @@ impl Server {
 
     pub(super) async fn serve(&self, stream: Async<TcpStream>) -> io::Result<()> {
         stream.get_ref().set_nodelay(true)?;
-        // A client that vanished without a word would keep its place for ever.
+        // Without keep-alive, a client that vanished would occupy a connection slot forever.
         sockopt::set_socket_keepalive(&stream, true)?;
         sockopt::set_tcp_keepidle(&stream, GONE)?;
         sockopt::set_tcp_keepintvl(&stream, GONE / 6)?;
@@ -101,7 +102,7 @@ impl Server {
         let (mut head, mut filled) = ([0; CALL_BYTES], 0);
         loop {
             let event = {
-                // Dropping it loses nothing: bytes are either read or still there.
+                // This is cancel-safe: unread bytes stay in the socket.
                 let read = async { stream.read(&mut head[filled..]).await.map(Event::Read) };
                 let report = async {
                     if let Some(reports) = &session.reports
@@ -129,7 +130,7 @@ impl Server {
             stream.read_exact(&mut extension).await?;
             let unwatched = self.notifier.unwatched();
             let result = self.answer(&call, &extension, session).await.unwrap_or_else(|error| error);
-            // Clients learn what the call has changed before its own client goes on, perhaps to watch the same line.
+            // Report the call's changes before responding, because the caller may watch the same line next.
             self.notifier.catch_up();
             yield_now().await;
             let may_watch_next = matches!(call.command, 0 | 2 | 3 | 97);
@@ -179,7 +180,7 @@ impl Server {
                 session.levels = Some(levels as Levels);
                 Ok(levels)
             }
-            // The lines from 32 on belong to the board itself.
+            // Lines from 32 upwards are internal to the board.
             11 => Ok(0),
             12 | 14 => self.bank(p1, (command == 14).into(), session).await,
             13 | 15 => Err(errors::NOT_PERMITTED),
@@ -221,9 +222,9 @@ impl Server {
         }
     }
 
-    /// Edges that have happened already are older than what a client asks for now.
+    /// Reports pending edges now, so that a client does not receive edges from before its current request.
     async fn take_edges(&self) {
-        // Without an answer there are no edges.
+        // The call makes the agent process pending edges. If it fails, there are no edges to report.
         let _ = self.pin(PinCall::Levels).await;
         self.notifier.catch_up();
     }
@@ -267,7 +268,7 @@ impl Server {
         self.switch(line, level.is_on(), PinCall::Write(line, level), session).await
     }
 
-    /// Makes a call that switches an output, which is off or on afterwards.
+    /// Executes a call that switches an output. `is_on` says whether the output would be on afterwards.
     async fn switch(&self, line: u32, is_on: bool, call: PinCall, session: &mut Session) -> Result<i32, i32> {
         session.closed.remove(&line);
         let is_first = session.written.insert(line);
@@ -304,7 +305,7 @@ impl Server {
         self.switch(line, microseconds != 0, PinCall::SetServo(line, pulse), session).await
     }
 
-    /// A pulse of up to 100 microseconds.
+    /// Sends a trigger pulse of up to 100 microseconds.
     async fn trigger(&self, call: &Call, extension: &[u8], session: &mut Session) -> Result<i32, i32> {
         let Call { p1: line, p2: microseconds, .. } = *call;
         let Ok(level) = <[u8; 4]>::try_from(extension) else { return Err(errors::BAD_LEVEL) };
