@@ -1,5 +1,5 @@
-//! Catching up: a peer that needs entries older than the log in memory gets the store by a transfer. Raft only deals with its
-//! beginning and its end.
+//! Catch-up, the equivalent of Raft's snapshot installation. A peer that needs entries older than the in-memory log
+//! receives a copy of the store. This module handles only the start and the end of that transfer.
 //!
 //! ```text
 //!   leader                                              the peer
@@ -9,16 +9,17 @@
 //!     probes it  <---------------------------------  finish_catch_up(S)
 //! ```
 //!
-//! The log stays as it is until the end, because votes depend on it: an entry that this node acknowledged may be committed
-//! because of that acknowledgement. At the end, if the log has the entry at S, its later entries may still be valid and are kept.
-//! If not, the log differs from the committed one at or before S, so no entry that it has and the store lacks was ever committed.
+//! The peer keeps its log until the transfer ends, because its votes depend on the log: an entry may have been
+//! committed because this node acknowledged it. At the end, if the log has the entry at S, the later entries may still
+//! be valid and are kept. Otherwise the log diverges from the committed log at or before S. It then has no committed
+//! entry that the store lacks, and is discarded.
 
 use crate::types::{EntryId, Index, Membership, NodeId};
 
 use super::{Node, membership::Members, node::State};
 
 impl Node {
-    /// Must be called when a transfer begins to fill the store, never on a leader: no member is ahead of it.
+    /// Must be called when a transfer starts to fill the store. Panics on a leader, since no member is ahead of it.
     pub fn begin_catch_up(&mut self) {
         assert!(!matches!(self.state, State::Leader(_)), "a leader cannot be caught up");
         if matches!(self.state, State::Candidate(_)) {
@@ -28,14 +29,15 @@ impl Node {
         self.relaying.defers_writes = false;
     }
 
-    /// Tells whether the store as of `at` would be ahead of this node. For a node that does not know its cluster yet, even an
-    /// empty store is: a restarted leader that has yet to learn what is committed has nothing else to offer, and may wait for
-    /// this very node's acknowledgement.
+    /// Returns whether a store at index `at` would be ahead of this node. If the node does not know its cluster yet,
+    /// even an empty store is. A restarted leader that has not learned the commit index has nothing else to offer, and
+    /// may need this node's acknowledgement to learn it.
     pub fn is_led_further_by(&self, at: Index) -> bool {
         at > self.log.applied() || self.members.latest().is_blank()
     }
 
-    /// The store is now durably in the state after `at`, which must be ahead of this node. `membership` belongs to that state.
+    /// Ends a catch-up. The store is durable at `at`, which must be ahead of this node. `membership` is the membership
+    /// as of `at`.
     pub fn finish_catch_up(&mut self, at: EntryId, membership: Membership) {
         let applied = self.log.applied();
         assert!(self.catching_up, "a catch-up ends at {at} that never began");
@@ -55,9 +57,11 @@ impl Node {
         self.trim_log();
     }
 
-    /// Leader: a peer says that this entry is committed. It may know better than the leader: an earlier leader sent it this
-    /// state, and while it catches up it acknowledges nothing. Without this call the two could wait for each other for ever. A
-    /// leader has every committed entry (thesis 3.6.3), so an id that is not in its log is ignored.
+    /// Leader: handles a peer's report that this entry is committed.
+    ///
+    /// The peer may know more than the leader, if an earlier leader sent it that state. It acknowledges nothing while
+    /// it catches up, so without this call the two could deadlock. A leader has every committed entry (thesis 3.6.3),
+    /// so an ID that is not in its log is ignored.
     pub fn learn_committed(&mut self, id: EntryId) {
         if matches!(self.state, State::Leader(_)) && id.index > self.log.commit() && self.log.holds(id) {
             self.commit_to(id.index);
@@ -66,8 +70,9 @@ impl Node {
         }
     }
 
-    /// Leader: `peer` will be at `from` after a transfer. Keeps the entries after that in memory until the peer has acknowledged
-    /// up to there, or is removed, or another member leads. This takes at most `tail_bytes_max` more than usual.
+    /// Leader: keeps the entries after `from` in memory for a peer whose transfer will end at `from`. They are released
+    /// when the peer acknowledges `from` or is removed, or the leader changes. This costs at most `tail_bytes_max`
+    /// extra.
     pub fn keep_tail_for(&mut self, peer: NodeId, from: Index) {
         if let State::Leader(leader) = &mut self.state
             && let Some(peer) = leader.peers.get_mut(&peer)

@@ -1,4 +1,4 @@
-//! Elections: which member stands for election, and which votes it gets (Raft thesis 3.4, 3.6.1, 9.6).
+//! Leader election with pre-votes (Raft thesis 3.4, 3.6.1, 9.6).
 //!
 //! ```text
 //!              timeout             a majority would vote   majority voted, own vote durable
@@ -6,15 +6,15 @@
 //!       '---------------- TimeoutNow ---------------^
 //! ```
 //!
-//! - A pre-vote changes no member's term or vote, so a node that cannot win does not disturb.
-//! - A node that hears from a leader, or is one, ignores requests for votes, unless the leader itself arranged the election. A
-//!   leader that gets no answer from a majority steps down by itself (`leader`), so such requests are not ignored for ever. A
-//!   leader that asks for votes leads no more: it has restarted or stepped down.
-//! - A node sends its vote only after the vote is durable; and a candidate ASKS for votes only after its own term and vote are
-//!   durable. If it asked sooner, it could be elected, lose its memory in a crash, be elected again in the same term by the same
-//!   votes, and put another entry at an index where it had put one already.
-//! - A voter judges a candidate only by its own log, even if it believes that it is a learner or removed (its membership may be
-//!   older than the candidate's), and while it is catching up.
+//! - A pre-vote changes no member's term or vote, so a node that cannot win does not disrupt the cluster.
+//! - A leader, or a node that hears from one, ignores vote requests unless they are part of a leadership transfer. A
+//!   leader without a quorum steps down (see `leader`), so requests are not ignored forever. A vote request from the
+//!   current leader shows that it has restarted or stepped down.
+//! - A node sends its vote only after the vote is durable.
+//! - A candidate *requests* votes only after its own term and vote are durable. Otherwise it could be elected, crash,
+//!   be elected again in the same term by the same votes, and write a different entry at an index it had already used.
+//! - A node judges a candidate only by comparing logs. It votes even while it is catching up, or if it believes that it
+//!   is a learner or removed, since its membership may be older than the candidate's.
 //! - A learner does not campaign, with one exception. A candidate may count it as a voter because of a promotion that a later leader
 //!   has replaced. If the learner has the later leader's entries, it must reject that candidate, and the candidate's log may in turn
 //!   block all other voters. The learner then campaigns, commits one entry, and hands leadership to a voter.
@@ -41,8 +41,8 @@ impl Node {
             return;
         }
         let may_stand = self.may_stand();
-        // Learners hear from a leader less often. The voters' election timeouts are spread over a range, and a learner waits
-        // until the middle of what is left of it.
+        // A node that cannot campaign, such as a learner, hears from the leader less often. So it waits longer:
+        // until halfway between its own timeout and the longest possible one.
         let latest = self.options.election_ticks.saturating_mul(2);
         let later = self.patience_ticks.saturating_add(latest.saturating_sub(self.patience_ticks) / 2);
         if self.elapsed_ticks >= if may_stand { self.patience_ticks } else { later } {
@@ -54,9 +54,10 @@ impl Node {
         }
     }
 
-    /// This peer's process has ended, according to its system. Its followers need not wait for their election timeout: other
-    /// members know it too, and a majority that does grants pre-votes at once. If the report is wrong, the pre-vote fails, and
-    /// the leader is heard again.
+    /// Reports that a peer's process has ended, according to the peer's operating system.
+    ///
+    /// If the peer was the leader, its followers need not wait for their election timeout. The other members get the
+    /// same report and grant pre-votes immediately. If the report is wrong, the pre-vote fails and the leader stays.
     pub fn peer_lost(&mut self, id: NodeId) {
         self.peer_unmet(id);
         self.relay_lost(id);
@@ -67,8 +68,8 @@ impl Node {
         self.stand_in_turn(Some(id));
     }
 
-    /// Shortens the time until this node stands for election. The voters take turns in the order of their ids, with enough time
-    /// for an election between two: if all stood at once, each would vote for itself.
+    /// Shortens the time until this node campaigns. Voters take turns in ID order, far enough apart for one election.
+    /// If all campaigned at once, each would vote for itself.
     pub(super) fn stand_in_turn(&mut self, gone: Option<NodeId>) {
         let stands = |voter: NodeId| Some(voter) != gone && !self.is_known_to_lack(voter);
         let before = |voter: &&NodeId| **voter < self.options.id && stands(**voter);
@@ -77,9 +78,9 @@ impl Node {
         self.patience_ticks = self.patience_ticks.min(self.elapsed_ticks.saturating_add(wait_ticks));
     }
 
-    /// A node that catches up could not lead, and a learner normally does not stand for election. But a node must stand while its removal
-    /// or demotion is not known to be committed: it may have the only log that is long enough to be elected (thesis 4.2.2, figure
-    /// 4.6). Its own vote does not count then.
+    /// Returns whether this node may campaign. A node that is catching up could not lead, and a learner normally does
+    /// not campaign. But a node must campaign while its removal or demotion is not known to be committed, because it
+    /// may have the only log that can win (thesis 4.2.2, figure 4.6). Its own vote does not count then.
     fn may_stand(&self) -> bool {
         !self.catching_up
             && self.is_sound()
@@ -153,7 +154,7 @@ impl Node {
         if is_free && self.is_long_enough(last) {
             self.grant(from, term, pre);
         } else {
-            // The answer carries this node's term, so that a candidate that was left behind learns of it.
+            // The response carries this node's term, so that a stale candidate learns it.
             self.say(from, Message::VoteResponse { pre, granted: false });
             if pre && last < self.log.last() {
                 self.rejected_candidates = self.rejected_candidates.saturating_add(1);
@@ -162,15 +163,15 @@ impl Node {
         }
     }
 
-    /// A member with a shorter log may be waiting for this one to be elected (`storage`). If that can be, it gets a request in
-    /// return, and goes on waiting.
+    /// Sends a pre-vote request to a member with a shorter log, if this node could be elected. That member may be
+    /// waiting for this node to campaign, and the request keeps it waiting (see `storage`).
     fn offer_to(&mut self, waiting: NodeId) {
         if !self.hears_leader() && self.may_stand() {
             self.ask_early(waiting);
         }
     }
 
-    /// A request for a pre-vote from a node that is no candidate yet, so the answer does not count.
+    /// Sends a pre-vote request without becoming a candidate. The response is not counted.
     pub(super) fn ask_early(&mut self, to: NodeId) {
         let message = Message::VoteRequest { pre: true, last: self.log.last(), transfer: false };
         let (from, term) = (self.options.id, self.hard_state.term.next());
@@ -200,7 +201,7 @@ impl Node {
         self.out.send_after_persist.push(envelope);
     }
 
-    /// The answer carries the term in which the election would be held.
+    /// Handles a granted pre-vote. `term` is the term in which the election would be held.
     pub(super) fn on_pre_vote_granted(&mut self, from: NodeId, term: Term) {
         if term == self.hard_state.term.next() {
             self.on_vote_response(from, true, true);

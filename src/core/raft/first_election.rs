@@ -1,12 +1,12 @@
-//! The first election after a start: no member waits for a leader that does not exist yet.
+//! Speeds up the first election after startup.
 //!
-//! The election timeout gives a leader time to be heard. When all boards have just got power, there is no leader yet. So a node
-//! that is connected with a majority of the voters, and has heard of no leader or candidate, need not wait that long: the nodes
-//! ask for votes soon, in turn.
+//! The election timeout gives an existing leader time to make contact. When all boards have just powered on, there is
+//! no leader to wait for. So if a node is connected to a quorum and has not heard of a leader or candidate, it
+//! campaigns early. The nodes take turns.
 //!
-//! The information about connections may be wrong, late or missing: a node only asks earlier than it would, and it asks for
-//! pre-votes, which nodes that hear a leader ignore. Once a member has led or stood for election this phase is over, and
-//! connections no longer matter: an unstable link must not cause elections.
+//! Wrong, late or missing connection reports are harmless. They only make a node request pre-votes earlier, and nodes
+//! that hear from a leader ignore those. This phase ends once any member has led or campaigned. After that, new
+//! connections have no effect, because an unstable link must not cause elections.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use super::{Node, quorum};
 pub(super) type Met = Option<BTreeSet<NodeId>>;
 
 impl Node {
-    /// There is a connection with this peer, in both directions.
+    /// Reports that this peer is connected in both directions.
     pub fn peer_met(&mut self, id: NodeId) {
         self.ask_soon(id);
         let own = self.options.id;

@@ -1,7 +1,8 @@
 //! The leader appends entries, sends them and counts acknowledgements (Raft thesis 3.5, 3.6.2, 6.2).
 //!
-//! Its own disk is one vote among the voters', and not a condition: Appends are sent before the own sync, and a majority of other
-//! members can commit without it. A single voter uses the same rules, so it commits only when its own disk has the entry.
+//! The leader's disk counts towards a quorum like that of any voter, and is not required. Appends are sent before the
+//! leader's own sync, and a quorum of other members can commit without it. A single voter follows the same rules, so it
+//! commits only when its own disk has the entry.
 
 use std::collections::BTreeMap;
 
@@ -26,14 +27,16 @@ pub(super) struct Leader {
     pub(super) tree: Tree,
     pub(super) reads: Reads,
     pub(super) proposals: Proposals,
-    /// The first entry of its term. Once it is committed, so is all that its predecessors committed.
+    /// The index of the first entry of this term. Once it is committed, so is everything that earlier leaders
+    /// committed.
     pub(super) term_start: Index,
     pub(super) transfer: Option<Transfer>,
-    /// How long this board has had no room for proposals, or since when it last tried to hand over leadership because of that.
+    /// Ticks for which this board has had no space for proposals. Reset at each attempt to transfer leadership for that
+    /// reason.
     pub(super) closed_ticks: u32,
     /// Ticks since it was elected.
     pub(super) age_ticks: u32,
-    /// A majority of the voters is there, and their disks have room.
+    /// A quorum of the voters is reachable and has free disk space.
     pub(super) has_roomy_majority: bool,
     heartbeat_elapsed_ticks: u32,
 }
@@ -45,12 +48,12 @@ impl Leader {
 }
 
 impl Node {
-    /// Thesis 6.4: this entry commits those of earlier terms.
+    /// Appends the empty first entry of the term, which commits the entries of earlier terms (thesis 6.4).
     pub(super) fn append_first(&mut self) {
         self.append(Payload::Empty);
     }
 
-    /// Appends a proposal, if there is room.
+    /// Appends a proposal, unless a leadership transfer, a full disk or a memory limit prevents it.
     pub(super) fn append_proposal(&mut self, payload: Payload) -> Result<(), Refusal> {
         let State::Leader(leader) = &self.state else { return Err(Refusal::NotLeader) };
         if leader.transfer.is_some() {
@@ -58,7 +61,7 @@ impl Node {
             return Err(Refusal::LeaderChanged);
         }
         if let Some(reason) = self.closed {
-            // Another leader will soon take it.
+            // If another voter can take over, return a retryable error.
             return Err(if self.relief().is_some() { Refusal::TooManyRequests } else { reason });
         }
         if self.is_blocked_by_full_disk() {
@@ -73,7 +76,7 @@ impl Node {
         Ok(())
     }
 
-    /// Both limits admit an entry of any size when there is no other.
+    /// Checks both memory limits. Each admits an entry of any size if nothing else counts against it.
     fn has_room_for(&self, bytes: u64) -> bool {
         let fits = |taken: u64, max| taken == 0 || taken.saturating_add(bytes) <= max;
         fits(self.log.uncommitted_bytes(), self.options.uncommitted_bytes_max)
@@ -110,11 +113,12 @@ impl Node {
         self.tick_learners();
     }
 
-    /// Thesis 6.2: tells whether a majority of the voters answered in the last election timeout, and starts the next one.
+    /// The quorum check of thesis 6.2. Returns whether a quorum responded in the last election timeout, and starts the
+    /// next period.
     ///
-    /// A peer whose process has ended (`peer_lost`) is not taken off at once: its link may only have been cut and be there again
-    /// in a moment, and counting that would end a leadership for nothing. A leader that reaches no majority does no harm for one
-    /// timeout: nothing that it appends is committed, and no read is confirmed.
+    /// A peer that is reported as lost (`peer_lost`) still counts for the current period. Its link may only have
+    /// dropped briefly, and the leader would step down needlessly. A leader without a quorum is harmless for one
+    /// timeout: it commits nothing and confirms no reads.
     fn is_heard(&mut self) -> bool {
         let own = self.options.id;
         let State::Leader(leader) = &mut self.state else { return false };
@@ -133,7 +137,7 @@ impl Node {
         }
     }
 
-    /// Asks the voters only, since other answers do not count.
+    /// Starts a round of heartbeats. It goes to the voters only, since other responses do not count.
     fn start_round(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
         leader.heartbeat_elapsed_ticks = 0;
@@ -145,8 +149,9 @@ impl Node {
         heartbeats.into_iter().for_each(|(to, message)| self.say(to, message));
     }
 
-    /// Up-to-date learners need only know the leader, so they get one heartbeat per half election timeout. There may be a hundred
-    /// of them, and at the full rate their heartbeats would dominate idle traffic. They answer the last round that was started.
+    /// Sends heartbeats to learners. An up-to-date learner only needs to know the leader, so it gets one per half
+    /// election timeout. At the full rate, a hundred learners would dominate idle traffic. These heartbeats reuse the
+    /// number of the latest round.
     fn tick_learners(&mut self) {
         let (often, seldom) = (self.options.heartbeat_ticks, self.learner_heartbeat_ticks());
         let State::Leader(leader) = &mut self.state else { return };
@@ -173,8 +178,8 @@ impl Node {
         }
     }
 
-    /// Sends each peer the entries that it may get, or just the new commit index, and reports peers that the log can no longer
-    /// help.
+    /// Sends each peer the entries that its window allows, or just the new commit index. Reports peers that need a copy
+    /// of the store.
     pub(super) fn replicate(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
         let mut messages = Vec::new();
@@ -269,8 +274,8 @@ impl Node {
         }
     }
 
-    /// Refuses the reads that wait for this leader. Proposals in the log may still be committed by others: their outcome is
-    /// unknown, so they get no answer.
+    /// Cleans up after losing leadership, and rejects the waiting reads. Proposals in the log get no response, because
+    /// a later leader may still commit them.
     pub(super) fn abdicate(&mut self, was: Leader) {
         for (from, id) in was.reads.into_waiting() {
             self.refuse(from, id, Refusal::LeaderChanged, true);

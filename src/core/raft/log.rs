@@ -1,4 +1,4 @@
-//! The log in memory: the last part of the whole log, and how far each step has got in it.
+//! The in-memory tail of the Raft log, with the indexes that track what is written, committed and applied.
 //!
 //! ```text
 //!   before |   kept for peers  |  handed out, not  | committed, not  |  not committed |
@@ -12,10 +12,10 @@
 //! - `before <= applied <= given <= commit <= last` and `durable <= written <= last`.
 //! - Nothing at or below `commit` is ever replaced.
 //! - An entry leaves memory only when it is applied, and durable on this board.
-//! - Each entry between `durable` and `written` belongs to the last write that contained it. A write is forgotten once its
-//!   entries were replaced, so its late report makes nothing durable, not even an equal entry at the same index.
+//! - Each entry between `durable` and `written` belongs to the last write that contained it. A write is forgotten once
+//!   its entries are replaced. So its late completion makes nothing durable, not even an equal entry at the same index.
 //!
-//! Not here: which entries may be appended (`replication`, `leader`), and what they contain.
+//! `replication` and `leader` decide which entries may be appended.
 
 use std::collections::VecDeque;
 
@@ -33,7 +33,7 @@ pub(super) struct Log {
     given: Index,
     durable: Index,
     written: Index,
-    /// Writes under way, ascending in ticket and index. Together they cover `durable + 1 ..= written`.
+    /// Pending writes, in ascending order of ticket and index. Together they cover `durable + 1 ..= written`.
     writes: VecDeque<Write>,
     /// Set if the log on disk must be dropped and begin after this entry.
     start: Option<EntryId>,
@@ -161,12 +161,13 @@ impl Log {
         self.slice_to(from, self.last().index, bytes_max)
     }
 
-    /// The same, up to `last`.
+    /// Like `slice`, but stops at `last`.
     pub(super) fn slice_to(&self, from: Index, last: Index, bytes_max: u64) -> Vec<Entry> {
         self.range(from, last, from.prev(), bytes_max)
     }
 
-    /// Entries `from ..= last` while those after `base` stay within `bytes_max`; the first after `base` always does.
+    /// Returns the entries `from ..= last`, stopping when the bytes after `base` would exceed `bytes_max`. The first
+    /// entry after `base` always fits.
     fn range(&self, from: Index, last: Index, base: Index, bytes_max: u64) -> Vec<Entry> {
         let base_sum = self.sum_at(base);
         let fits =
@@ -218,8 +219,8 @@ impl Log {
         (self.start.take(), entries)
     }
 
-    /// Everything that was handed out up to `ticket` is on disk. `named` is the greatest index that those tickets contained, even
-    /// if its entry was replaced since.
+    /// Marks all writes up to `ticket` as durable. `named` is the greatest index in those writes, even if its entry has
+    /// since been replaced.
     pub(super) fn persisted(&mut self, ticket: Ticket, named: Index, bugs: Bugs) {
         while let Some(write) = pop_front_if(&mut self.writes, |write| write.ticket <= ticket) {
             self.durable = write.last;
@@ -253,7 +254,7 @@ impl Log {
         self.applied = self.applied.max(index);
     }
 
-    /// The store holds everything up to `at` by other means than this log, and the log has the same entry at `at`.
+    /// Marks everything up to `at` as applied, because the store received it in a transfer. The log must contain `at`.
     pub(super) fn skip_to(&mut self, at: EntryId) {
         assert!(self.holds(at), "{at} skipped to is not in the log {} .. {}", self.before, self.last());
         self.commit = self.commit.max(at.index);
@@ -281,7 +282,7 @@ mod tests {
     use super::*;
     use crate::types::Payload;
 
-    /// A log behind `applied` with entries of these terms.
+    /// A log that starts after `applied`, with entries of these terms.
     fn log(applied: EntryId, terms: &[u64]) -> Log {
         let entries = terms.iter().zip(applied.index.0 + 1..).map(|(term, index)| entry(index, *term));
         Log::new(applied, entries.collect())

@@ -1,12 +1,12 @@
-//! The members according to the log: a change counts from the moment it is appended, and no longer once its entry is replaced
-//! (Raft thesis 4.1).
+//! Membership changes (Raft thesis 4.1). A change takes effect as soon as it is appended to the log, and is undone if
+//! its entry is replaced.
 //!
-//! Safety rests on four rules, the last three checked by the leader before it appends:
-//! - one voter more or less at a time, so any majority before and any after share a member;
-//! - the change before is committed;
-//! - the leader has committed an entry of its own term (Ongaro's correction of 2015: without it, two leaders can each commit with
-//!   majorities that have no member in common);
-//! - an id that was removed never comes back, because its board may have voted.
+//! Safety rests on four rules. The leader checks the last three before it appends a change:
+//! - A change adds or removes at most one voter, so every old quorum overlaps with every new one.
+//! - The previous change is committed.
+//! - The leader has committed an entry of its own term. This is Ongaro's correction of 2015: without it, two leaders
+//!   can each commit with quorums that do not overlap.
+//! - A removed ID is never added again, because its board may have voted.
 
 use std::collections::VecDeque;
 
@@ -19,7 +19,7 @@ use super::{
     queue::{pop_back_if, pop_front_if},
 };
 
-/// The members as of every entry that may still be replaced.
+/// The committed membership, and the membership after each uncommitted change.
 #[derive(Debug)]
 pub(super) struct Members {
     settled: Membership,
@@ -34,7 +34,7 @@ impl Members {
         members
     }
 
-    /// The members that count now.
+    /// The membership in effect, including uncommitted changes.
     pub(super) fn latest(&self) -> &Membership {
         self.changes.back().map_or(&self.settled, |(_, membership)| membership)
     }
@@ -98,7 +98,7 @@ impl Node {
         info: Bytes,
     ) -> Result<(), Refusal> {
         let State::Leader(leader) = &self.state else { return Err(Refusal::NotLeader) };
-        // The pending change and the first commit of the term must come first: the members are not certain before.
+        // The membership is uncertain until the previous change and the first entry of this term are committed.
         if !self.members.is_settled() || self.log.commit() < leader.term_start {
             return Err(Refusal::MembershipBusy);
         }
@@ -118,7 +118,7 @@ impl Node {
         Ok(())
     }
 
-    /// Leader: tells whether the peer gets entries without a break, and has acknowledged all but one window of them, or has a source.
+    /// Leader: returns whether the peer is replicating and at most one window behind, or is fed by a relay source.
     pub fn keeps_up(&self, id: NodeId) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         leader.tree.is_fed(id)
@@ -130,7 +130,7 @@ impl Node {
             })
     }
 
-    /// Leader: keeps the progress of each member, and drops that of removed ones.
+    /// Leader: starts tracking the progress of new members, and drops removed members.
     pub(super) fn follow_membership(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
         let membership = self.members.latest();
@@ -144,8 +144,8 @@ impl Node {
         }
     }
 
-    /// Leader: steps down once its own removal or demotion is committed. Until then it leads without counting itself (thesis
-    /// 4.2.2). Last, it sends the commit index, and tells the best successor to stand for election at once.
+    /// Leader: steps down once its own removal or demotion is committed. Until then it leads without counting itself
+    /// (thesis 4.2.2). Before stepping down, it sends the commit index and tells the best successor to campaign.
     pub(super) fn leave_if_no_voter(&mut self) {
         let State::Leader(leader) = &self.state else { return };
         // A learner that was elected to end a deadlock (see `election`) must first commit an entry of its term.

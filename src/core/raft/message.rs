@@ -1,5 +1,5 @@
-//! The messages between nodes. Plain data in postcard's format, so the order of fields and variants is a format: add at the end,
-//! never reorder, never reuse.
+//! The messages between nodes. They are encoded with postcard, so the order of fields and variants is part of the wire
+//! format. Add new ones at the end, and never reorder or reuse them.
 
 use std::fmt;
 
@@ -15,16 +15,16 @@ use crate::types::{Bytes, Entry, EntryId, Error, Index, MembershipChange, NodeId
 pub struct Envelope {
     pub from: NodeId,
     pub to: NodeId,
-    /// The sender's term. Two messages of a pre-vote differ: the request, and the answer that grants it, carry the term in which
-    /// the election would be held.
+    /// The sender's term. A pre-vote request, and a response that grants it, instead carry the term in which the
+    /// election would be held.
     pub term: Term,
     pub message: Message,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// With `pre`, asks whether the receiver would vote for the sender; that changes no term (Raft thesis 9.6). With `transfer`,
-    /// the leader has asked for this election, so it is no disturbance (thesis 4.2.3).
+    /// With `pre`, asks whether the receiver would vote for the sender, without changing any term (Raft thesis 9.6).
+    /// With `transfer`, the leader asked for this election, so voters do not ignore it as disruptive (thesis 4.2.3).
     VoteRequest {
         pre: bool,
         last: EntryId,
@@ -34,7 +34,7 @@ pub enum Message {
         pre: bool,
         granted: bool,
     },
-    /// Entries that follow `prev` without a gap. An Append without entries is a probe, or tells the commit index.
+    /// Entries that directly follow `prev`. An Append without entries is a probe, or carries a new commit index.
     Append {
         prev: EntryId,
         #[serde(deserialize_with = "so_many")]
@@ -45,26 +45,28 @@ pub enum Message {
     AppendAccepted {
         matched: Index,
     },
-    /// The Append after `prev` does not match. `hint` is the last entry that may match: none after it up to `prev` can. With
-    /// `catching_up`, Appends are useless until the store has been filled. With `prev` 0 and without `catching_up`, the sender's disk is
-    /// nearly full: see `room`.
+    /// The Append after `prev` does not match. `hint` is the last entry up to `prev` that may match.
+    ///
+    /// With `catching_up`, the sender cannot use Appends until it has received the store. With `prev` 0 and without
+    /// `catching_up`, the message means that the sender's disk is nearly full (see `room`).
     AppendRejected {
         prev: Index,
         hint: EntryId,
         catching_up: bool,
     },
-    /// `commit` is never above what the receiver has acknowledged, possibly before a restart. Round 0 only tells the commit index, and needs no answer.
+    /// `commit` never exceeds what the receiver has acknowledged, possibly before a restart. Round 0 only carries the
+    /// commit index and needs no response.
     Heartbeat {
         commit: Index,
         round: u64,
     },
-    /// Round 0 acknowledges nothing: it only shows a later term to a leader that was left behind. `has_room`: this board would
+    /// Round 0 acknowledges nothing. It shows a stale leader the newer term. `has_room` means that the sender would
     /// accept proposals if it were the leader.
     HeartbeatAck {
         round: u64,
         has_room: bool,
     },
-    /// A follower passes on a request. It is passed on only once.
+    /// A proposal that a follower forwards to the leader. A request is forwarded at most once.
     Propose {
         id: ProposalId,
         data: Bytes,
@@ -81,20 +83,20 @@ pub enum Message {
         id: ProposalId,
         index: Index,
     },
-    /// The request was refused here. With `is_certain`, no other member has taken it either, or will.
+    /// The sender rejected a forwarded request. With `is_certain`, no other member has accepted it or ever will.
     Refuse {
         id: ProposalId,
         reason: Refusal,
         is_certain: bool,
     },
-    /// The receiver should stand for election at once (thesis 3.10).
+    /// Tells the receiver to start an election immediately (thesis 3.10).
     TimeoutNow,
-    /// Only for members that have greeted with `Memory::relays`.
+    /// Sent only to members that set `Memory::relays` in their handshake.
     Relay(super::Relay),
 }
 
-/// Why a request that was passed on is refused, by the leader or a member that was taken for it. These are the errors that Raft
-/// can cause, in a form of fixed size for the wire.
+/// Why the leader, or a member that was mistaken for it, rejected a forwarded request. This is a fixed-size wire form
+/// of the errors that Raft can cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
     TooManyRequests,
@@ -115,8 +117,8 @@ pub enum Refusal {
     TooManyLearners,
 }
 
-/// An entry may have only three bytes on the wire, but takes far more memory. So the number of entries is limited while they are
-/// read.
+/// Deserializes a list of entries, and fails as soon as it exceeds `APPEND_ENTRIES_MAX`. An entry can be as small as
+/// three bytes on the wire, but takes far more memory.
 pub(super) fn so_many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Entry>, D::Error> {
     struct Entries;
 

@@ -1,5 +1,5 @@
-//! Raft: decides which entry is at each index of the log, for good. Pure state, without I/O. It follows Ongaro's thesis
-//! ("Consensus: Bridging Theory and Practice", 2014), and the files cite its chapters.
+//! The Raft consensus algorithm, as a state machine without I/O. It follows Ongaro's thesis ("Consensus: Bridging
+//! Theory and Practice", 2014), and the files cite its chapters.
 //!
 //! ```text
 //!   tick, step, propose, change_members,        +------+
@@ -9,27 +9,27 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `node` | the state, what comes in, the views |
-//! | `election`, `first_election` | pre-votes and votes; the first election after a start |
-//! | `leader`, `progress`, `quorum` | the leader's side of replication; one peer's window; majorities |
-//! | `replication` | the follower's side |
-//! | `log`, `writes` | the log in memory and how far it got; tickets under way |
-//! | `reads`, `membership`, `transfer`, `catch_up` | the chapters of those names |
-//! | `proposals` | detects proposals that arrive twice |
-//! | `storage` | members with storage that went back in time |
+//! | `node` | the node's state, inputs and accessors |
+//! | `election`, `first_election` | pre-votes and votes; a faster first election after startup |
+//! | `leader`, `progress`, `quorum` | the leader's side of replication; per-peer flow control; quorum checks |
+//! | `replication` | the follower's side of replication |
+//! | `log`, `writes` | the in-memory log and its indexes; pending WAL writes |
+//! | `reads`, `membership`, `transfer` | linearizable reads; membership changes; leadership transfer |
+//! | `catch_up` | peers that need a copy of the store (Raft's snapshot) |
+//! | `proposals` | detection of duplicate proposals |
+//! | `storage` | members whose storage was rolled back |
 //! | `room` | members with a full disk |
-//! | `relay` | learners that are fed by other members than the leader |
-//! | `outbox`, `ready`, `message`, `options` | the results, and their types |
+//! | `relay` | learners that receive entries from a member other than the leader |
+//! | `outbox`, `ready`, `message`, `options` | the node's output, messages and configuration |
 //!
-//! These rules hold even if messages are lost, duplicated, delayed or reordered, and members crash:
-//! - there is one leader a term, and a leader never replaces its own entries;
-//! - if two logs have the same entry at an index, they are equal up to there;
-//! - a committed entry is in the log of every later leader, and no member applies another one at its index;
-//! - what a message promises is durable before the message is sent.
+//! These invariants hold even if messages are lost, duplicated, delayed or reordered, and members crash:
+//! - Each term has at most one leader, and a leader never replaces its own entries.
+//! - If two logs have the same entry at an index, they are equal up to that index.
+//! - A committed entry is in the log of every later leader, and no member applies a different entry at its index.
+//! - A vote or an acknowledgement is durable before its message is sent.
 //!
-//! Nothing here can fail: disks and sockets belong to the caller, which ends the process if they do. Time is counted in ticks,
-//! and randomness comes from a seeded generator. Not here: sockets, files, clocks, threads, and what the commands in the log
-//! mean.
+//! This module has no I/O errors. The caller owns the disk, sockets, clocks and threads, and exits on a fatal error.
+//! Time is counted in ticks, and randomness comes from a seeded generator. The commands in the log are opaque bytes.
 
 mod catch_up;
 mod election;

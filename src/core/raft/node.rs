@@ -1,5 +1,5 @@
-//! The node: its state, its inputs, and views of it. What it does as a candidate, leader or follower is in the files of those
-//! names.
+//! The Raft node: its state, inputs and accessors. The behaviour of a candidate, leader and follower is in `election`,
+//! `leader` and `replication`.
 
 use std::collections::BTreeSet;
 
@@ -21,13 +21,13 @@ use super::{
     writes::Writes,
 };
 
-/// No cluster ever reaches this term: at one election a microsecond it takes 146 000 years. Messages with a later term are
-/// ignored, since believing one would use up the terms.
+/// No cluster ever reaches this term: at one election per microsecond it takes 146 000 years. Messages with a higher
+/// term are ignored, since accepting one could exhaust the terms.
 pub(super) const TERM_MAX: Term = Term(1 << 62);
-/// The same for indexes.
+/// An index that no log ever reaches.
 pub(super) const INDEX_MAX: Index = Index(1 << 62);
 
-/// One member of a cluster. It only decides: everything that must be done is in the `Ready` that it fills.
+/// The Raft state machine of one member. It does no I/O itself, and returns all work to its caller in a `Ready`.
 #[derive(Debug)]
 pub struct Node {
     pub(super) options: Options,
@@ -37,8 +37,8 @@ pub struct Node {
     pub(super) state: State,
     pub(super) log: Log,
     pub(super) members: Members,
-    /// Ticks since the leader was heard from, or since this node last stood for election. On a leader: since it last checked that
-    /// a majority answers.
+    /// Ticks since the last message from the leader, or since this node last campaigned. On a leader: ticks since the
+    /// last quorum check.
     pub(super) elapsed_ticks: u32,
     /// The election timeout: the node acts when `elapsed_ticks` reaches this.
     pub(super) patience_ticks: u32,
@@ -48,12 +48,12 @@ pub struct Node {
     /// Tells whether the disk still holds everything that this board has promised. See `storage`.
     pub(super) storage: Storage,
     pub(super) found: Found,
-    /// The highest commit index that a leader has named. A candidate that lacks entries up to there cannot be elected, unless the
-    /// storage of others went back in time.
+    /// The highest commit index that a leader has reported. A candidate with a shorter log could only be elected if the
+    /// storage of other members was rolled back.
     pub(super) heard_commit: Index,
     /// How far an Append has matched the log since this process started, and in which term. See `matched_index`.
     pub(super) matched: (Term, Index),
-    /// The last Append that did not match, by leader, term and the entry before it, and how often it has come in a row.
+    /// The last Append that did not match (leader, term, `prev`), and how many times in a row it has arrived.
     pub(super) asked_in_vain: ((NodeId, Term, Index), u32),
     /// A transfer is filling the store: see `catch_up`.
     pub(super) catching_up: bool,
@@ -61,7 +61,8 @@ pub struct Node {
     pub(super) closed: Option<Refusal>,
     /// This board's disk is nearly full: see `room`.
     pub(super) full: Option<Full>,
-    /// The applied index between one and two election timeouts ago, the one after that, and the ticks since.
+    /// Two samples of the applied index, taken one election timeout apart, and the ticks since the newer one. The older
+    /// sample comes first and is between one and two timeouts old.
     applied_before: (Index, Index, u32),
     pub(super) relaying: Relaying,
     pub(super) writes: Writes,
@@ -104,7 +105,7 @@ pub struct Status {
     pub peers: Vec<PeerStatus>,
 }
 
-/// A leader's view of how far a peer is.
+/// The leader's view of a peer's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
     pub id: NodeId,
@@ -172,14 +173,14 @@ impl Node {
         node
     }
 
-    /// Changes the election timeout and restarts it. The length of a tick may have changed.
+    /// Changes the election timeout and restarts the timer, because the length of a tick may have changed too.
     pub fn set_election_ticks(&mut self, ticks: u32) {
         assert!(ticks > 0, "a time-out of no ticks");
         self.options.election_ticks = ticks;
         self.restart_clock();
     }
 
-    /// Must be called once a tick.
+    /// Advances the node's clock by one tick.
     pub fn tick(&mut self) {
         self.elapsed_ticks = self.elapsed_ticks.saturating_add(1);
         self.tick_storage();
@@ -241,9 +242,9 @@ impl Node {
         }
     }
 
-    /// Answers a leader of an earlier term, so that it learns of the later one. Otherwise a node with a later term would be stuck
-    /// for good: its requests for votes are ignored while that leader is heard. (etcd's raft.go does the same if both pre-vote
-    /// and quorum checks are on.)
+    /// Responds to a leader of an earlier term, so that it learns the current term. Otherwise a node with a higher term
+    /// would be stuck forever, because the others ignore its vote requests while they hear from that leader. etcd's
+    /// raft.go does the same when both PreVote and CheckQuorum are on.
     fn correct(&mut self, from: NodeId, message: &Message) {
         if matches!(message, Message::Append { .. } | Message::Heartbeat { .. }) {
             self.say_heard(from, 0);
@@ -256,7 +257,7 @@ impl Node {
         self.request(self.options.id, id, Request::Command(data));
     }
 
-    /// Proposes one change of the members, like `propose`.
+    /// Proposes a membership change. The result is reported as for `propose`.
     pub fn change_members(&mut self, id: ProposalId, change: MembershipChange, info: Bytes) {
         self.request(self.options.id, id, Request::Change(change, info));
     }
@@ -287,12 +288,12 @@ impl Node {
         }
     }
 
-    /// Handles a request that a follower has passed on. It is never passed on again: it could go in circles, and have two chances
-    /// to be proposed twice.
+    /// Handles a request that a follower has forwarded. It is never forwarded again, because it could loop or be
+    /// proposed twice.
     ///
-    /// Messages may arrive twice, and a command that is proposed twice takes effect twice. So a proposal is accepted only in the
-    /// term in which it was sent, and only once in that term. Only in that term can a refusal be certain, since in another an
-    /// earlier copy may have been accepted. (A read may be answered, and refused, any number of times.)
+    /// Messages may be duplicated, and a command that is proposed twice takes effect twice. So a proposal is accepted
+    /// only in the term in which it was sent, and only once. A rejection is certain only in that term, since in another
+    /// term an earlier copy may have been accepted. A read may be answered or rejected any number of times.
     fn on_request(&mut self, from: NodeId, term: Term, id: ProposalId, request: Request) {
         let is_read = matches!(request, Request::Read);
         let own_term = self.hard_state.term;
@@ -320,8 +321,8 @@ impl Node {
         }
     }
 
-    /// Passes a request on to the leader. The outcome is known only when the command is applied, or the leader refuses it. If the
-    /// leader changes meanwhile the outcome is unknown, and there is no answer.
+    /// Forwards a request to the leader. The outcome is known only when the command is applied or the leader rejects
+    /// it. If the leader changes first, the outcome is unknown and there is no response.
     fn hand_on(&mut self, id: ProposalId, request: Request) -> Result<(), Refusal> {
         // While catching up, this node applies nothing, so it could never see the outcome.
         let is_of_use = !self.catching_up && self.believes_leader();
@@ -349,13 +350,14 @@ impl Node {
         }
     }
 
-    /// While `reason` is set, a leader refuses proposals with it, because its disk or store has no room. Entries in the log go
-    /// on. If this lasts, the leader hands over (`transfer`).
+    /// While `reason` is set, a leader rejects new proposals with it, because its disk or store is full. Entries
+    /// already in the log are still replicated. If the condition lasts, the leader transfers leadership (see
+    /// `transfer`).
     pub fn close(&mut self, reason: Option<Refusal>) {
         self.closed = reason;
     }
 
-    /// Everything that was handed out up to this ticket is durable.
+    /// Reports that all writes up to this ticket are durable.
     pub fn persisted(&mut self, ticket: Ticket) {
         let named = self.writes.persisted(ticket);
         self.log.persisted(ticket, named, self.options.bugs);
@@ -372,7 +374,7 @@ impl Node {
         self.heard_commit.max(self.log.commit())
     }
 
-    /// The store has applied everything up to this index.
+    /// Reports that the store has applied all entries up to this index.
     pub fn applied(&mut self, index: Index) {
         self.log.applied_to(index);
         self.trim_log();
@@ -451,7 +453,7 @@ enum Request {
     Read,
 }
 
-/// Requests come from outside of Raft, and their answers stay true, so their term does not matter.
+/// Returns true for forwarded client requests and their responses. They stay valid in any term.
 pub(super) fn holds_in_any_term(message: &Message) -> bool {
     matches!(
         message,
@@ -463,7 +465,7 @@ pub(super) fn holds_in_any_term(message: &Message) -> bool {
     )
 }
 
-/// Views of the node's state.
+/// Accessors.
 impl Node {
     pub fn id(&self) -> NodeId {
         self.options.id
@@ -503,7 +505,7 @@ impl Node {
         self.log.durable()
     }
 
-    /// The latest membership in the log, committed or not: the one that counts.
+    /// The membership in effect: the latest one in the log, committed or not.
     pub fn membership(&self) -> &Membership {
         self.members.latest()
     }
@@ -537,14 +539,14 @@ impl Node {
         }
     }
 
-    /// Leader: this peer last said that its storage is old, so it counts for no majority.
+    /// Leader: the peer last reported that its storage was rolled back, so it does not count towards a quorum.
     pub fn is_known_old(&self, peer: NodeId) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         leader.peers.get(&peer).is_some_and(|progress| progress.is_old)
     }
 
-    /// Leader: this peer has answered within two election timeouts, or its source has not reported it as silent. (A connection can
-    /// outlive the peer's process.)
+    /// Leader: the peer has responded within two election timeouts, or its relay source has not reported it as silent.
+    /// An open connection is not enough, because it can outlive the peer's process.
     pub fn hears(&self, peer: NodeId) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         let silent_ticks = leader.peers.get(&peer).and_then(|progress| progress.silent_ticks);

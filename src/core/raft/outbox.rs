@@ -4,7 +4,7 @@ use crate::types::NodeId;
 
 use super::{Envelope, Node, Notice, Persist, ReadReady, Ready, Refused, node::State};
 
-/// Emptied by each `Ready`, which explains the fields.
+/// Output collected for the next `Ready`. See `Ready` for the meaning of the fields.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     pub(super) send: Vec<Envelope>,
@@ -52,8 +52,8 @@ impl Node {
         leader.reads.want_round() || leader.peers.values().any(wants)
     }
 
-    /// Everything to be done since the last call. Appends and rounds of heartbeats are made here, and not where they are caused,
-    /// so that all inputs since then share one.
+    /// Returns all work since the last call. Appends and heartbeat rounds are created here, not when an input arrives,
+    /// so that all inputs since the last call share one batch.
     pub fn ready(&mut self) -> Ready {
         self.start_round_if_wanted();
         self.replicate();
@@ -78,13 +78,12 @@ impl Node {
 
     fn hand_out(&mut self) -> Option<Persist> {
         if !self.writes.has_room() {
-            // These messages are dropped, as if they were lost on the way; the other side repeats its request. Entries to be
-            // written wait in the log.
+            // Drop these messages as if the network had lost them. The other side retries its request. Unwritten
+            // entries wait in the log.
             self.out.send_after_persist.clear();
             return None;
         }
-        // There is nothing to write, but these messages depend on writes under way: an empty `persist` serves as a barrier behind
-        // them.
+        // If there is nothing to write but messages depend on pending writes, an empty `Persist` acts as a barrier.
         let is_barrier = !self.out.send_after_persist.is_empty() && !self.writes.is_idle();
         if !self.has_unwritten() && !is_barrier {
             return None;

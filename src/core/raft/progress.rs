@@ -1,4 +1,4 @@
-//! A leader's view of one peer, and what it may send to it.
+//! The leader's replication state and flow control for one peer.
 //!
 //! ```text
 //!              accepted                     too old, or the peer says so
@@ -8,13 +8,13 @@
 //!     '------------------------------ catch_up_ended ---------------------'
 //! ```
 //!
-//! - Probe: the last common entry is unknown. One Append is under way at a time, and the next follows its answer, or a
-//!   heartbeat's. An acknowledgement that may answer an earlier Append does not end this stage: each time, a whole window would be
-//!   sent again, and its answers would cause the next one, without end.
-//! - Replicate: Appends are sent without waiting, up to a window in bytes.
-//! - CatchUp: no Appends are sent; a transfer sends the store.
+//! - Probe: the last common entry is unknown. One Append is in flight at a time. The next is sent when that Append or a
+//!   heartbeat is answered. An acknowledgement that may belong to an earlier Append does not end this stage. If it did,
+//!   the leader would resend a whole window, and the responses would trigger the next resend, forever.
+//! - Replicate: Appends are pipelined, up to a window in bytes.
+//! - CatchUp: no Appends are sent. The peer receives a copy of the store instead.
 //!
-//! The same state machine as etcd's `tracker.Progress`, where CatchUp is called Snapshot.
+//! This is the state machine of etcd's `tracker.Progress`, where CatchUp is called Snapshot.
 
 use std::collections::VecDeque;
 
@@ -38,39 +38,39 @@ pub(super) struct Progress {
     pub(super) matched: Index,
     /// The next entry to send.
     pub(super) next: Index,
-    /// The peer was heard from since the leader last counted its majority.
+    /// The peer has sent a message since the leader's last quorum check.
     pub(super) is_active: bool,
     /// Ticks since the peer was heard from. `None`: this leader never heard from it.
     pub(super) silent_ticks: Option<u32>,
-    /// The peer would accept proposals, as it last said; `room_ticks` counts how long it has said so without a break.
+    /// The peer last reported that it would accept proposals. `room_ticks` counts how long that has been true.
     pub(super) has_room: bool,
     pub(super) room_ticks: u32,
     /// The latest round of heartbeats that the peer answered.
     pub(super) round: u64,
-    /// The peer is catching up: entries after this one stay in memory until it has acknowledged up to there.
+    /// Set during a catch-up. Entries after this index stay in memory until the peer has acknowledged the index.
     pub(super) pinned: Option<Index>,
     /// For learners: ticks since the last regular heartbeat.
     pub(super) unasked_ticks: u32,
     /// Unacknowledged Appends of this stage: the last index of each, and its bytes.
     in_flight: VecDeque<(Index, u64)>,
     in_flight_bytes: u64,
-    /// Probe: an Append is under way.
+    /// Probe: an Append is in flight.
     is_waiting: bool,
     /// Probe: an acknowledgement up to here or further answers the last Append.
     probed: Index,
-    /// Send an Append even if there is nothing new, or no room in the window.
+    /// Send an Append even if there are no new entries or the window is full.
     is_due: bool,
     /// The peer acknowledged something since its last answer to a heartbeat.
     has_moved: bool,
     /// The highest commit index that the peer was sent.
     told: Index,
-    /// The peer answered the last probe as if it had less than it has acknowledged. That may be an old message.
+    /// The peer's response to the last probe was below what it had acknowledged. That may have been a delayed message.
     seems_short: bool,
-    /// What the peer had acknowledged before its last connection, until it has acknowledged that again.
+    /// The index that the peer had acknowledged before it reconnected. Cleared when it acknowledges that index again.
     before: Index,
-    /// The peer's storage went back in time, so it neither votes nor acknowledges: see `storage`.
+    /// The peer's storage was rolled back, so it neither votes nor acknowledges entries (see `storage`).
     pub(super) is_old: bool,
-    /// The peer's disk is nearly full. `is_spared`: so it gets no entries. See `room`.
+    /// The peer's disk is nearly full. If `is_spared` is also set, the leader sends it no entries (see `room`).
     pub(super) is_full: bool,
     pub(super) is_spared: bool,
 }
@@ -101,7 +101,7 @@ impl Progress {
         self.is_due = false;
     }
 
-    /// The peer has connected. Its process may be a new one, on storage that went back in time, so the leader probes what it has.
+    /// Probes the peer after it has connected. It may have restarted on storage that was rolled back.
     pub(super) fn connected(&mut self, log: &Log) {
         self.before = self.before.max(self.forget());
         if self.stage != Stage::CatchUp {
@@ -109,8 +109,9 @@ impl Progress {
         }
     }
 
-    /// The peer accepts entries and has responded within this many ticks, or it has a full disk and can still continue from the log.
-    /// Such a peer has no space for a copy of the store, so a reconnect or a short silence must not cost it the log.
+    /// Returns whether the leader should keep log entries for this peer. That is so if the peer is replicating and has
+    /// responded within `ticks`. A peer with a full disk has no space for a copy of the store, so it qualifies for as
+    /// long as it can continue from the log, even after a reconnect or a short silence.
     pub(super) fn needs_log(&self, log: &Log, ticks: u32) -> bool {
         if self.is_full {
             return self.stage != Stage::CatchUp && self.next > log.before().index;
@@ -143,7 +144,7 @@ impl Progress {
     pub(super) fn wants_append(&self, log: &Log, window_bytes: u64) -> bool {
         match self.stage {
             Stage::CatchUp => false,
-            // Without entries, to tell it what is committed of those that it has.
+            // A spared peer only gets empty probes, which tell it which of its entries are committed.
             _ if self.is_spared => {
                 self.stage == Stage::Probe && !self.is_waiting && self.next > log.before().index
             }
@@ -194,7 +195,8 @@ impl Progress {
         Message::Heartbeat { commit, round }
     }
 
-    /// Returns what the peer had acknowledged before, if it has less than that: see `falls_short`.
+    /// Handles an acknowledgement. If the peer has lost entries, returns the index that it had acknowledged before
+    /// (see `falls_short`).
     pub(super) fn accepted(&mut self, matched: Index) -> Option<Index> {
         let mut lost = None;
         if matched < self.matched {
@@ -226,22 +228,24 @@ impl Progress {
         lost
     }
 
-    /// A peer with storage that went back in time has less than it has acknowledged. An old message that arrives late looks the
-    /// same. So the peer is asked once more, after its next answer to a heartbeat, and believed if it repeats the answer.
+    /// Records that the peer reported less than it had acknowledged. Returns true the second time in a row.
+    ///
+    /// The peer's storage may have been rolled back, but a delayed message looks the same. So the leader probes again
+    /// after the next heartbeat response, and believes the peer if it repeats the answer.
     fn falls_short(&mut self) -> bool {
         let is_certain = self.seems_short;
         self.seems_short = !is_certain;
         is_certain
     }
 
-    /// The peer's acknowledgements no longer count. Returns up to where they went.
+    /// Discards the peer's acknowledgements. Returns the old `matched`.
     fn forget(&mut self) -> Index {
         self.told = Index(0);
         std::mem::take(&mut self.matched)
     }
 
-    /// The Append after `prev` did not match; `hint` is the peer's last entry that might. Returns what the peer had acknowledged
-    /// before, if it has less than that: see `falls_short`.
+    /// Handles the rejection of the Append after `prev`. `hint` is the peer's last entry that might match. If the peer
+    /// has lost entries, returns the index that it had acknowledged before (see `falls_short`).
     pub(super) fn rejected(&mut self, prev: Index, hint: EntryId, log: &Log) -> Option<Index> {
         match self.stage {
             Stage::CatchUp => {}
@@ -270,7 +274,8 @@ impl Progress {
         None
     }
 
-    /// The peer answered that it is catching up. Tells whether that is new, and answers the last Append.
+    /// Called when the peer rejects an Append because it is catching up. Returns true if the leader did not know that
+    /// yet and the rejection is not stale.
     pub(super) fn is_lost(&self, prev: Index) -> bool {
         match self.stage {
             Stage::CatchUp => false,
@@ -279,8 +284,8 @@ impl Progress {
         }
     }
 
-    /// A heartbeat was answered, so the link works. If Appends are under way and none was acknowledged since the heartbeat
-    /// before, one may be lost: another is sent to find out.
+    /// Handles a heartbeat response, which shows that the link works. If Appends are in flight and none was
+    /// acknowledged since the previous heartbeat, one may be lost, so the leader sends another to find out.
     pub(super) fn heartbeat_answered(&mut self) {
         self.is_waiting = false;
         self.is_due |= self.stage == Stage::Replicate && !self.has_moved && self.matched < self.next.prev();

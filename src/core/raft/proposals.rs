@@ -1,33 +1,32 @@
-//! Remembers which proposals of other members a leader has accepted in its term, so that a message that arrives twice is accepted
-//! once.
+//! Detects duplicate forwarded proposals, so that a leader accepts each at most once in its term.
 //!
-//! A member numbers its proposals: the upper half of the number is random for each start of the process (a *life*), and the lower
-//! half counts. For each life, this module remembers the newest count, and which of the counts shortly before it were seen. Older
-//! ones count as seen.
+//! Each member numbers its proposals. The upper half of the number is random and identifies one run of the process (a
+//! *life*). The lower half is a counter. For each life, this module keeps the highest count and a bitmap of the counts
+//! just below it. Older counts are treated as duplicates.
 //!
 //! ```text
 //!   number:   | life, 32 bits | count, 32 bits |
 //!   window:   .. seen or too old | 1024 bits: seen or not | newest
 //! ```
 //!
-//! Only members count: what a removed one had proposed is forgotten, so that the memory is limited, and then a late copy could no
-//! longer be told from a new proposal.
+//! Only proposals from current members are accepted. The state of a removed member is dropped to limit memory, so a
+//! late duplicate from it could not be told from a new proposal.
 //!
-//! Not here: other terms. Proposals that were sent in an earlier one are refused (`Node::on_request`).
+//! Proposals that were sent in an earlier term are rejected in `Node::on_request`.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::types::{NodeId, ProposalId};
 
-/// How many lives of a member are remembered, 150 bytes each. When the oldest is dropped, a late message of it would be accepted
-/// as new. But no member starts eight times while one of its messages is under way.
+/// How many lives of a member are remembered, at 150 bytes each. A late message from a forgotten life would be accepted
+/// as new, but no member restarts eight times while one of its messages is in flight.
 const LIVES_MAX: usize = 8;
 
 /// How many proposals of one life may arrive out of order and still be told apart.
 const WINDOW: u32 = 1024;
 const WORDS: usize = (WINDOW / 64) as usize;
 
-/// Keeps members only, so their number limits the size.
+/// The proposals seen in this term. The number of members limits its size.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     /// For each member, its lives in the order in which they were first seen.
@@ -42,7 +41,7 @@ struct Window {
 }
 
 impl Proposals {
-    /// Notes a proposal. Returns whether it is certain to be new.
+    /// Records a proposal. Returns true only if it is certainly new.
     pub(super) fn note(&mut self, id: ProposalId, is_member: impl Fn(NodeId) -> bool) -> bool {
         if !is_member(id.origin) {
             return false;

@@ -1,4 +1,4 @@
-//! `VecDeque::pop_front_if` and `pop_back_if`, which the oldest compiler that builds Solder does not have.
+//! `VecDeque::pop_front_if` and `pop_back_if`, which the minimum supported Rust version lacks.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Majorities of the voters.
+//! Quorum checks. A quorum is a majority of the voters.
 
 use std::collections::BTreeSet;
 

@@ -1,12 +1,11 @@
 //! Linearizable reads without writing to the log (Raft thesis 6.4).
 //!
-//! A read is answered at an index that is at least the commit index at its arrival, once a majority of the voters has answered a
-//! round of heartbeats that STARTED after its arrival. That proves that no other leader had committed more before the read
-//! arrived. Rounds are numbered. While one is under way, reads wait for the next. Each heartbeat tick starts a new round, which
-//! also serves the reads of a lost one.
+//! The read index is at least the commit index when the read arrives. The leader returns it once a quorum has answered
+//! a round of heartbeats that *started* after the read arrived. This proves that no other leader had committed more by
+//! then. Rounds are numbered, and reads that arrive during a round wait for the next. Each heartbeat tick starts a new
+//! round, which also covers the reads of a lost round.
 //!
-//! A new leader may not know everything that its predecessors committed until its own first entry is committed, so reads wait for
-//! that.
+//! A new leader may not know the full commit index until its own first entry is committed, so reads also wait for that.
 
 use std::collections::VecDeque;
 
@@ -44,7 +43,7 @@ impl Reads {
         self.waiting.front().is_some_and(|read| read.round <= self.round)
     }
 
-    /// Reads wait, and no round is under way that would serve any of them.
+    /// Returns true if reads are waiting and no round in progress would confirm any of them.
     pub(super) fn want_round(&self) -> bool {
         !self.waiting.is_empty() && !self.is_under_way()
     }
@@ -73,7 +72,7 @@ impl Reads {
 }
 
 impl Node {
-    /// Leader: notes a read for `from`.
+    /// Leader: queues a read for `from`.
     pub(super) fn take_read(&mut self, from: NodeId, id: ProposalId) -> Result<(), Refusal> {
         let State::Leader(leader) = &mut self.state else { return Err(Refusal::NotLeader) };
         if leader.reads.len() >= self.options.reads_max {
@@ -93,7 +92,7 @@ impl Node {
         Ok(())
     }
 
-    /// Leader: answers the reads that a majority has confirmed. This board counts as confirmed without a round.
+    /// Leader: answers the reads that a quorum has confirmed. The leader counts itself in every round.
     pub(super) fn serve_reads(&mut self) {
         let State::Leader(leader) = &self.state else { return };
         let own = self.options.id;

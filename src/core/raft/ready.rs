@@ -1,19 +1,20 @@
-//! The output of a node: a to-do list. Its field comments are the ordering contract.
+//! The output of a node: the work that its caller must do. The field comments define the required order.
 
 use crate::types::{Entry, EntryId, Error, HardState, Index, NodeId, ProposalId};
 
 use super::Envelope;
 
-/// What to do since the last `Ready`. Nothing in it must wait until an earlier `Ready` is finished, except where a field says so.
+/// The work that has accumulated since the last `Ready`. It need not wait for an earlier `Ready` to be finished, unless
+/// a field says so.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ready {
-    /// May be sent at once, even before anything of this `Ready` is durable.
+    /// Messages that may be sent immediately, before `persist` is durable.
     pub send: Vec<Envelope>,
     /// Make this durable, in the order of the tickets, then call `Node::persisted` with its ticket. Reporting a ticket also
     /// reports all earlier ones.
     pub persist: Option<Persist>,
-    /// Send only after `persist` of this `Ready`, and so all earlier ones, is durable: votes and requests for them, and
-    /// acknowledged Appends. Empty if `persist` is `None`.
+    /// Messages to send only after `persist`, and therefore all earlier writes, are durable: votes, vote requests and
+    /// Append acknowledgements. Empty if `persist` is `None`.
     pub send_after_persist: Vec<Envelope>,
     /// Committed entries in order, each once. Apply them, then call `Node::applied` with the last index. A majority holds them
     /// durably; this board's own log may not yet.
@@ -22,29 +23,31 @@ pub struct Ready {
     pub reads: Vec<ReadReady>,
     /// Requests that were refused, and reads that will not be answered.
     pub refused: Vec<Refused>,
-    /// Peers that the log in memory can no longer help: send them the store. Each is listed once, until `Node::catch_up_ended`.
+    /// Peers that need entries which are no longer in memory. Send them the store. A peer is not listed again before
+    /// `Node::catch_up_ended`.
     pub catch_up: Vec<NodeId>,
-    /// Messages for users. The same one may be repeated often.
+    /// Events to report to the user. A notice may be repeated often.
     pub notices: Vec<Notice>,
 }
 
 /// An event that users should know about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// This board's storage went back in time, as `by` remembers more than it holds; its log ends at `last`. With `votes` that
-    /// does no harm: the only other voter has everything that was ever committed.
+    /// This board's storage was rolled back: `by` remembers state that is not on the disk. The log ends at `last`.
+    /// If `votes` is set, the board keeps voting, because the only other voter has every committed entry.
     StorageIsOld { by: NodeId, last: EntryId, votes: bool },
-    /// The board has everything again that it had lost. Its list of starts must begin anew (`Starts::begin_anew`).
+    /// The board has recovered everything it lost. The caller must reset its list of starts (`Starts::begin_anew`).
     StorageIsWhole { last: EntryId },
     /// Leader: a peer had acknowledged the log up to `acknowledged`, but has less. The entries are sent again.
     PeerIsOld { peer: NodeId, acknowledged: Index },
-    /// The leader's log differs from what is committed here: the storage of a majority went back in time.
+    /// The leader's log conflicts with an entry that is committed here. The storage of a majority was rolled back.
     Contradiction { leader: NodeId, commit: EntryId },
-    /// A source has another committed entry than this learner at that index. Nothing was taken from it.
+    /// A relay source and this learner have different committed entries at one index. The source's entries were
+    /// dropped.
     SourceDiffers { source: NodeId, entry: EntryId },
 }
 
-/// A write to the log on disk, in the order of the fields.
+/// A write to the WAL. The fields are written in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Persist {
     pub ticket: Ticket,
@@ -59,7 +62,7 @@ pub struct Persist {
     pub entries: Vec<Entry>,
 }
 
-/// Identifies one `Persist`. Later ones are greater. At most about a thousand are under way.
+/// The sequence number of a `Persist`. At most about a thousand are pending at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 

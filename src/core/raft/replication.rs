@@ -1,14 +1,15 @@
-//! The follower's side of replication: handles what the leader sends (Raft thesis 3.5).
+//! The follower's side of replication: handles Appends and heartbeats (Raft thesis 3.5).
 //!
-//! - Only a conflict drops entries: an old, shorter or repeated Append that matches changes nothing.
-//! - What is committed here is in every later leader's log, so it counts as matching without a check.
-//! - The commit index advances only over entries that this process has itself matched against the current leader. A heartbeat names
-//!   no entry, and relies on what the leader remembers. That may describe an earlier process, whose storage has been rolled back since.
-//! - An acknowledgement is sent once the entries are durable, and also the term in which it is given: a node that forgot the term
-//!   could let an older leader replace what it acknowledged to the later one.
-//! - The answer to a heartbeat is sent at once, even if its term is not durable yet: it promises nothing for later. The leader's
-//!   leadership depends on its voters' durable votes, not on the memory of the nodes that answer. If this node forgets the term,
-//!   the leader's predecessor still finds no majority.
+//! - Only a conflict removes entries. An old, shorter or duplicate Append that matches changes nothing.
+//! - Entries that are committed here are in every later leader's log, so they count as matching without a check.
+//! - The commit index advances only over entries that this process has matched against the current leader. A heartbeat
+//!   names no entry and relies on the leader's view of this member. That view may be of an earlier process, whose
+//!   storage has since been rolled back.
+//! - An acknowledgement is sent once both the entries and the current term are durable. A node that forgot the term
+//!   could let an older leader replace entries that it acknowledged to the newer one.
+//! - A heartbeat is answered immediately, even if its term is not durable yet, because the response promises nothing.
+//!   Leadership rests on the voters' durable votes. If this node forgets the term, the previous leader still cannot
+//!   get a quorum.
 
 use crate::types::{Bug, Entry, EntryId, Index, NodeId, Payload, Term};
 
@@ -18,8 +19,8 @@ use super::{
 };
 
 impl Node {
-    /// Handles a message that only the leader of the current term sends. There cannot be two in one term, so a second one is
-    /// ignored.
+    /// Accepts `from` as the leader of the current term and resets the election timer. Returns false if the term
+    /// already has another leader. The caller then ignores the message.
     pub(super) fn accept_leader(&mut self, from: NodeId) -> bool {
         self.rejected_candidates = 0;
         match (&self.state, self.leader) {
@@ -71,8 +72,8 @@ impl Node {
         self.recover_if_whole();
     }
 
-    /// Makes the leader compare logs. An idle leader sends no Append to a member that it believes to be up to date. Leaders of all
-    /// versions send one after a rejection beyond their log.
+    /// Makes the leader compare logs. An idle leader sends no Append to a member that it believes is up to date, but
+    /// leaders of all versions send one after a rejection beyond the end of their log.
     fn request_probe(&mut self, leader: NodeId) {
         // `INDEX_MAX` itself would report rolled-back storage, of which there is no proof.
         let (prev, hint) = (INDEX_MAX.prev(), self.log.last());
@@ -107,7 +108,7 @@ impl Node {
         }
         self.commit_to(commit.min(taken));
         self.record_match(taken);
-        // If there was no room for any entry, no answer is sent: the leader asks again after the next heartbeat.
+        // If no entry fitted in memory, send no response. The leader retries after the next heartbeat.
         if was_empty || taken > prev.index {
             self.accept(from, taken);
         }
@@ -125,8 +126,8 @@ impl Node {
         (EntryId { index: commit, term }, entries)
     }
 
-    /// Appends entries that follow `prev`, which matches, as far as there is room. Returns the last index at which the log now
-    /// equals the leader's.
+    /// Appends the entries after `prev`, which must match, until the memory limit is reached. Returns the last index
+    /// at which the log now equals the leader's.
     pub(super) fn take(&mut self, prev: EntryId, entries: Vec<Entry>, commit: Index) -> Index {
         let mut matched = prev.index;
         for entry in entries {
@@ -134,7 +135,7 @@ impl Node {
             match self.log.term_at(id.index) {
                 Some(term) if term == id.term => {}
                 conflict => {
-                    // A conflicting entry is dropped even if there is no room for the new one: that makes some room.
+                    // Remove a conflicting entry even if the new one does not fit. That frees some memory.
                     if conflict.is_some() {
                         self.log.truncate_from(id.index);
                         self.members.truncated_from(id.index);
@@ -151,8 +152,8 @@ impl Node {
         matched
     }
 
-    /// Tells whether there is room for the entry. Entries that a new leader must copy before it can commit anything are always
-    /// accepted: its first one, and uncommitted ones of earlier terms.
+    /// Returns whether the entry fits in memory. Entries that a new leader must replicate before it can commit anything
+    /// are always accepted: its first entry, and uncommitted entries of earlier terms.
     fn takes(&self, entry: &Entry, commit: Index) -> bool {
         let is_of_earlier_term = entry.id.term < self.hard_state.term && entry.id.index > commit;
         let held = self.log.held_bytes();
@@ -173,8 +174,8 @@ impl Node {
         }
     }
 
-    /// Names the last entry that the leader may have too: at most this log's end, and with no later term than the leader has
-    /// there.
+    /// Rejects an Append. The hint is the last entry that the leader may also have: it is at or before `prev`, and its
+    /// term is not above that of `prev`.
     fn reject(&mut self, to: NodeId, prev: EntryId, catching_up: bool) {
         let commit = self.log.commit();
         let committed = EntryId { index: commit, term: self.log.term_at(commit).unwrap_or_default() };

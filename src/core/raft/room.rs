@@ -1,56 +1,58 @@
-//! Members whose disk is nearly full. The others go on without them, as without members that are off, while a majority of the voters has
-//! room.
+//! Handles members whose disk is nearly full. While a quorum of the voters has free space, the cluster continues
+//! without them, as if they were offline. A member that the leader sends no entries for this reason is *spared*.
 //!
 //! ```text
 //!   member with a full disk                         leader
-//!      "no room", after each heartbeat    ------->  sends it heartbeats, and no entries: it is spared
+//!      "disk full", after each heartbeat  ------->  sends it heartbeats, and no entries: it is spared
 //!      HeartbeatAck with `has_room`       ------->  sends it what it lacks
 //! ```
 //!
-//! So the member keeps the space that it has reserved for deletes and compactions. If the voters with room are no majority, the leader
-//! sends entries to all voters, and names those that take them with a full disk ([`Node::overfilled`]): its caller then has puts refused.
+//! A spared member keeps the space that it has reserved for deletes and compactions. If the voters with free space are
+//! not a quorum, the leader sends entries to all voters. It then lists the full ones in [`Node::overfilled`], and the
+//! caller makes the cluster reject puts.
 //!
 //! The leader keeps its log for a spared voter, up to `lag_bytes_max`. A voter that is further behind needs a copy of the store, for which
 //! it may have no space. If the quorum depends on such a voter, the leader rejects all proposals instead of letting them time out.
 //!
-//! A leader whose own disk is nearly full hands over, if a majority of the other voters has room (`transfer`).
+//! A leader whose own disk is nearly full transfers leadership, if other voters with free space form a quorum (see
+//! `transfer`).
 //!
-//! Members of earlier builds know none of this. As a leader, such a member ignores the message and goes on sending entries; then the
-//! member with the full disk names itself.
+//! A leader that runs an older version ignores the message and keeps sending entries. The member with the full disk
+//! then lists itself as overfilled.
 
 use crate::types::{EntryId, Index, NodeId};
 
 use super::{Message, Node, node::State, progress::Stage, quorum};
 
-/// A member rejects an Append after this entry to say that its disk is nearly full. It cannot be meant otherwise, since all logs agree
-/// there.
+/// A member rejects an Append with this `prev` to report that its disk is nearly full. A real rejection never has this
+/// value, since all logs match at index 0.
 pub(super) const NO_ROOM: Index = Index(0);
 
-/// A member with a nearly full disk.
+/// The state of this member while its disk is nearly full.
 #[derive(Debug, Default)]
 pub(super) struct Full {
-    /// How long the current leader has known it.
+    /// Ticks since the current leader was first told.
     told_ticks: Option<u32>,
-    /// How long ago entries came although the leader had known it for long.
+    /// Ticks since entries last arrived even though the leader had been told long before.
     fed_ticks: Option<u32>,
 }
 
 impl Node {
-    /// Must be called when the disk has no more room than deletes and compactions may need, and when it has more again.
+    /// Must be called when free disk space drops to the reserve for deletes and compactions, and when it rises again.
     pub fn set_room(&mut self, has_room: bool) {
         if has_room == self.full.is_none() {
             return;
         }
         self.full = (!has_room).then(Full::default);
         if let State::Leader(leader) = &mut self.state {
-            // Others that have had room for long can take over at once.
+            // Skip the usual wait, so that a voter that has long had free space can take over immediately.
             leader.closed_ticks = self.options.election_ticks;
         }
         self.weigh_room();
     }
 
-    /// The members that are needed and get entries although their disks are nearly full. A leader knows those of all voters, others only
-    /// themselves.
+    /// The members that receive entries despite a nearly full disk, because the quorum needs them. A leader knows this
+    /// for all voters. Any other member knows it only for itself.
     pub fn overfilled(&self) -> Vec<NodeId> {
         let own = self.options.id;
         let State::Leader(leader) = &self.state else {
@@ -105,7 +107,7 @@ impl Node {
         }
     }
 
-    /// Leader: a peer says whether its disk is nearly full.
+    /// Leader: records whether a peer has free disk space.
     pub(super) fn hears_of_room(&mut self, from: NodeId, has_room: bool) {
         let State::Leader(leader) = &mut self.state else { return };
         let Some(peer) = leader.peers.get_mut(&from) else { return };
@@ -115,7 +117,7 @@ impl Node {
         }
     }
 
-    /// Follower: called after a heartbeat of the leader.
+    /// Follower: after each heartbeat, tells the leader if the disk is nearly full.
     pub(super) fn say_if_full(&mut self, leader: NodeId) {
         let Some(full) = &mut self.full else { return };
         full.told_ticks.get_or_insert(0);
@@ -123,7 +125,8 @@ impl Node {
         self.say(leader, Message::AppendRejected { prev: NO_ROOM, hint, catching_up: false });
     }
 
-    /// Follower: entries have come. The first ones may have been under way when the leader was told.
+    /// Follower: records that entries arrived despite a full disk. Entries that arrive soon after the leader was told
+    /// do not count, since they may already have been in flight.
     pub(super) fn is_fed(&mut self) {
         let patience_ticks = self.options.election_ticks.saturating_mul(2);
         if let Some(full) = &mut self.full
@@ -141,7 +144,7 @@ impl Node {
         }
     }
 
-    /// There is another leader, or none.
+    /// Resets the full-disk timers when the leader changes, since a new leader has not been told yet.
     pub(super) fn forget_who_knows_of_room(&mut self) {
         self.full = self.full.take().map(|_| Full::default());
     }

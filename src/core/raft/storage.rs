@@ -1,9 +1,9 @@
-//! Detects storage that went back in time: an older card image, a card that confirms writes which it has not made, an overlay in
-//! memory.
+//! Detects storage that was rolled back: a restored SD card image, a card that acknowledges writes it never made, or a
+//! RAM overlay. The code calls such storage *old*.
 //!
-//! Such a member has forgotten votes and entries that others rely on. If it voted, it could elect two leaders in one term, or a
-//! leader that lacks what was committed with its help. So it must detect this, and then must not count until it has everything
-//! again.
+//! A member with old storage has forgotten votes and entries that others rely on. If it voted, it could elect two
+//! leaders in one term, or a leader that lacks committed entries. So it must detect the rollback, and must not count
+//! towards a quorum until it has recovered everything.
 //!
 //! ```text
 //!                 all voters have greeted, or one election timeout
@@ -14,65 +14,73 @@
 //!               Sound <------------------------------------------------'
 //! ```
 //!
-//! **Detecting.** Peers keep a [`Memory`] of each member and send it in the greeting of each connection: the newest start of the
-//! member that they know, the highest term in which it promised them something, and how far it had accepted their log in that
-//! term. Only messages that are sent after a sync are promises: votes, requests for them, accepted Appends. All of this was
-//! durable, so storage that lacks it is older. If the storage has a higher term than the promise, it is newer than the promise.
+//! **Detection.** Each peer keeps a [`Memory`] of each member and sends it in the greeting (the handshake) of every
+//! connection. It holds the member's newest known start, the highest term in which the member made a promise, and the
+//! highest index that the member acknowledged in that term. A *promise* is a message that is sent only after a sync: a
+//! vote, a vote request or an Append acknowledgement. All of this was durable, so storage that lacks it was rolled
+//! back. Storage with a higher term than the promise is newer than the promise.
 //!
-//! A log can be long enough and still lack the accepted entry, because it ends with uncommitted entries of an earlier term. So the
-//! greeting also tells whether the accepted entry is from the term of the promise. If it is, the log must end in that term. If it is
-//! not, such a log may be the result of an ordinary restart. Nothing is at risk then: a leader commits only by counting entries of
-//! its own term (Raft thesis 3.6.2).
+//! A log can be long enough and still lack the acknowledged entry, because it ends with uncommitted entries of an
+//! earlier term. So the greeting also says whether the entry is from the term of the promise. If it is, the log must
+//! end in that term. If it is not, such a log may be the result of an ordinary restart. Nothing is at risk then,
+//! because a leader commits only by counting entries of its own term (Raft thesis 3.6.2).
 //!
-//! **Unchecked.** Until the greetings have arrived, for at most one election timeout, a member behaves as if it had not started
-//! yet. Candidates wait for its answer. Leaders learn that it is there, which confirms nothing.
+//! **Unchecked.** Until the greetings have arrived, for at most one election timeout, a member takes no part in Raft.
+//! It holds back its response to vote requests. It answers heartbeats with round 0, which shows that it is running but
+//! confirms nothing.
 //!
-//! **Old.** The member votes for no candidate, does not stand for election, and acknowledges nothing until the leader has proven
-//! itself. For that it asks the leader for a read index. The leader answers once a majority of the voters has answered a round of
-//! heartbeats that began after the question. This member answers none, so that is a majority without it. Each majority that this
-//! member ever helped to form has a voter in common with that one. Hence no later leader was elected before the question, and the
-//! leader has everything that was committed. From then on the member follows it as a new member would: what it accepts counts as
-//! its own. It votes again once its log has everything that was committed when the leader was confirmed, and everything that it
-//! had accepted from that very leader, which may still count on it.
+//! **Old.** The member neither votes nor campaigns. It acknowledges nothing until it has confirmed the leader, which it
+//! does by requesting a read index. The leader responds once a quorum has answered a round of heartbeats that began
+//! after the request. This member answers no heartbeats, so that quorum excludes it, and overlaps with every quorum
+//! that this member was ever part of. Hence no later leader was elected before the request, and the leader has every
+//! committed entry.
 //!
-//! **Two voters.** Each majority is both of them, so the other voter has everything that was committed, and does not vote for a
-//! shorter log. Old storage does no harm then, and the member goes on voting. The greeting with the newest log tells the member
-//! that there are just two voters, since its own log may be from before the others were demoted. If that happens after the
-//! greeting, the peer sends it when it happens. While a voter is known to be old, its leader treats it as unreachable, so that no
-//! sound voter is demoted beside it.
+//! From then on the member follows the leader as a new member would, and its acknowledgements count. It votes again
+//! once its log has every entry that was committed when the leader was confirmed. It also needs every entry that it had
+//! acknowledged to that same leader, which may still rely on the acknowledgement.
 //!
-//! **A single voter** has no other voter to get its entries from. It waits for its learners as others wait for voters. If a
-//! learner has more than it, it does not lead, or stops leading, and an operator must decide.
+//! **Two voters.** Every quorum contains both, so the other voter has every committed entry and will not vote for a
+//! shorter log. Old storage is harmless then, and the member keeps voting. Its own log may predate the demotion of
+//! other voters, so it takes the number of voters from the greeting with the newest log. If that number changes later,
+//! the peer sends an update. While a voter is known to be old, the leader treats it as unreachable, so that no healthy
+//! voter is demoted while the old one remains.
 //!
-//! **What no promise shows.** A leader counts its own disk without sending a message, so no peer remembers that. If it comes back
-//! without some of its last entries, in the term in which it led, there are two explanations: an ordinary power cut before a
-//! sync, or older storage that had counted for committed entries. In both cases a running voter has these entries. Hence for
-//! [`JUST_BACK`] election timeouts after a start, a member votes only for the longest log among the voters that have greeted.
+//! **A single voter** has no other voter to recover entries from. It waits for the greetings of its learners instead.
+//! If a learner has a longer log, the voter does not become leader, or steps down, and an operator must decide.
+//!
+//! **A leader's own writes.** A leader counts its own disk towards a quorum without sending a message, so no peer
+//! remembers a promise. Suppose that it restarts in the term in which it led, without some of its last entries. The
+//! cause may be an ordinary power cut before a sync, or a rollback that lost committed entries. In both cases a running
+//! voter has those entries. So for [`JUST_BACK`] election timeouts after a start, a member votes only for the longest
+//! log among the voters that have sent a greeting.
 //!
 //! ```text
 //!   the member that is back        a voter with a longer log
 //!      greetings          <---->   it may still take the other one for its leader, for as long as its own timeout says
 //!      PreVoteRequest      ---->   "no leader asks for votes": it will stand for election
-//!      waits on           <----    PreVoteRequest, at once
+//!      keeps waiting      <----    PreVoteRequest, immediately
 //! ```
 //!
-//! The time begins anew with each request of such a voter, and until there is a leader, the member asks it for one again and again.
-//! So the voter must only run and be reachable: its timeout may be longer, its clock slower and its disk busy. If it does not
-//! answer for that long, the others go on without it, because after an ordinary power cut a majority must be enough. This is the
-//! limit: if the storage was older, and the voter cannot be reached, what only these two had is lost.
+//! Each request from such a voter restarts the period, and the member keeps prompting the voter until there is a
+//! leader. So the voter only has to be running and reachable. It may have a longer timeout, a slower clock or a busy
+//! disk. If it stays silent for the whole period, the others continue without it, because a quorum must be enough after
+//! an ordinary power cut. This is a known limit: if the storage was rolled back and the voter is unreachable, entries
+//! that only these two members had are lost.
 //!
-//! **A vote that nobody remembers.** A candidate that has restarted no longer knows who voted for it, but its disk has the term. So
-//! the greeting tells the last term in which the sender may have been a candidate. A restarted member casts no new vote in that
-//! term or an earlier one. Otherwise the term could get a second leader, with different entries under the same IDs.
+//! **Forgotten votes.** A candidate that has restarted no longer knows who voted for it, but its disk has the term. So
+//! the greeting includes the last term in which the sender may have been a candidate. A restarted member casts no new
+//! vote in that term or an earlier one. Otherwise the term could get a second leader, with different entries under the
+//! same IDs.
 //!
-//! **Memories are not on disk.** If all voters restart, none remembers another, and only the two rules above are left. So writes can be
-//! lost if the only voter that has them comes back later than that, beside an older one. The member table could hold each
-//! member's newest start. But then each start would cost a write on all cards, and where two of three boards have a RAM overlay,
-//! each power cut would need an operator: both would be old for ever, while now the longest log is elected.
+//! **A `Memory` is not persisted.** If all voters restart, none remembers another, and only the last two rules apply.
+//! Writes can then be lost if one voter has old storage and the only voter that has them starts after the period above.
+//! The member table could record each member's newest start, but each start would then cost a write on every SD card.
+//! Also, if two of three boards had a RAM overlay, both would stay old after each power cut until an operator stepped
+//! in. As it is, the longest log is elected.
 //!
-//! **On disk** an old member is marked by a vote for [`OLD`], an id that no member has, in each of its terms. So no other record
-//! is needed, a restart goes on from there, and earlier builds can read it. When it votes again, its vote of that term is for the
-//! current leader, since it may have voted for it before.
+//! **On disk**, an old member records a vote for [`OLD`], an ID that no member has, in each of its terms. This needs no
+//! extra record, survives a restart, and is readable by older versions. When the member recovers, it records its vote
+//! in that term for the current leader, since it may have voted for that leader before.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,21 +95,21 @@ use super::{
     node::{INDEX_MAX, State, TERM_MAX},
 };
 
-/// An id that no member has: 64 random or hashed bits are this value about once in 10^19.
+/// The vote that marks old storage. A random or hashed 64-bit member ID has this value about once in 10^19.
 const OLD: NodeId = NodeId(u64::MAX);
 
-/// The most candidates that wait for an answer: far more than there are voters.
+/// The most vote requests held back while the storage is unchecked. This is far more than there are voters.
 const CANDIDATES_MAX: usize = 32;
 
 /// For this many election timeouts after a start, votes go to the longest log only.
 const JUST_BACK: u32 = 5;
 
-/// The leader of an earlier build asks for the same entry again and again if it was acknowledged and is gone. Later builds go
-/// back further.
+/// An older version's leader keeps probing the same index if an acknowledged entry was lost (newer versions probe
+/// further back). After this many identical probes, the member asks for the store.
 const ASKED_AGAIN_MAX: u32 = 4;
 
-/// What a member remembers of another one, and says of itself. It is sent when they connect, and again when `is_of_two` or
-/// `is_old` changes.
+/// What a member remembers about a peer, plus some of its own state. It is sent when the two connect, and again when
+/// `is_of_two` or `is_old` changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
     /// The newest start of the other member that was known before this connection.
@@ -114,9 +122,9 @@ pub struct Memory {
     pub last: EntryId,
     /// The sender believes that the other member is one of just two voters.
     pub is_of_two: bool,
-    /// The sender's own storage went back in time, so it does not vote.
+    /// The sender's own storage was rolled back, so it does not vote.
     pub is_old: bool,
-    /// The sender's build knows `relay`. Only greetings carry it.
+    /// The sender's version supports `relay`. Only greetings carry it.
     #[serde(skip)]
     pub relays: bool,
     /// The entry at `index` is from `term`, not from an earlier term. Only greetings carry it, and older versions never set it.
@@ -168,6 +176,7 @@ impl Memory {
     }
 }
 
+/// Whether this member's storage can be trusted. The module header describes the states.
 #[derive(Debug)]
 pub(super) enum Storage {
     Unchecked(Unchecked),
@@ -179,7 +188,7 @@ pub(super) enum Storage {
 pub(super) struct Unchecked {
     left_ticks: u32,
     greeted: BTreeSet<NodeId>,
-    /// The last request for a vote of each candidate.
+    /// The latest vote request from each candidate. They are processed when the check ends.
     candidates: BTreeMap<NodeId, Envelope>,
     /// The highest `last_candidacy` in the greetings.
     last_candidacy: Term,
@@ -192,13 +201,13 @@ pub(super) struct Old {
     index: Index,
     /// A read index request to the leader of this term, with its age in ticks.
     question: Option<(ProposalId, Term, u32)>,
-    /// The leader is confirmed. Once the log goes up to here, this member is sound again.
+    /// Set once the leader is confirmed. The member has recovered when its log reaches this index.
     until: Option<Index>,
     /// An Append has arrived since the last heartbeat.
     is_fed: bool,
 }
 
-/// What the disk held at the start, or when everything lost was back; and what the other members had then.
+/// The state of the disk at startup or at the last recovery, and what the other members reported in their greetings.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     pub(super) starts: Starts,
@@ -210,15 +219,15 @@ pub(super) struct Found {
     pub(super) ticks: u32,
     /// The ends of other members' logs when they greeted.
     pub(super) lasts: BTreeMap<NodeId, EntryId>,
-    /// The members that said that this one is one of just two voters.
+    /// The members that reported this member as one of exactly two voters.
     pub(super) takes_for_one_of_two: BTreeSet<NodeId>,
-    /// The members that said that their storage went back in time.
+    /// The members that reported that their own storage was rolled back.
     pub(super) old: BTreeSet<NodeId>,
 }
 
 impl Found {
     fn is_older_than(&self, memory: &Memory, bugs: Bugs) -> bool {
-        // A peer that knows the current start has already told what it knew of earlier ones.
+        // A peer that knows the current start has already reported what it knew of earlier starts.
         memory.start != self.start
             && (self.starts.lacks(memory.start)
                 || memory.term > self.term
@@ -226,7 +235,7 @@ impl Found {
     }
 }
 
-/// The members whose greetings a start waits for: the other voters, or the learners of a single voter.
+/// The members whose greetings are awaited at startup: the other voters, or the learners of a single voter.
 pub(super) fn awaited(membership: &Membership, own: NodeId) -> impl Iterator<Item = NodeId> {
     let is_alone = membership.voters.iter().eq([&own]);
     membership.members().filter(move |id| *id != own && (is_alone || membership.voters.contains(id)))
@@ -241,7 +250,8 @@ pub(super) fn set(members: &mut BTreeSet<NodeId>, id: NodeId, belongs: bool) {
 }
 
 impl Storage {
-    /// The first start has nothing to forget, and a sole member has no peers to wait for.
+    /// Returns the initial state. The check is skipped on the first start, when nothing can have been lost, and if
+    /// there are no peers to wait for.
     pub(super) fn at_start(hard_state: HardState, starts: &Starts, has_others: bool, ticks: u32) -> Storage {
         if hard_state.vote == Some(OLD) {
             return Storage::Old(Old::default());
@@ -252,14 +262,14 @@ impl Storage {
         Storage::Unchecked(Unchecked { left_ticks: ticks, ..Unchecked::default() })
     }
 
-    /// The vote with which a new term begins.
+    /// The initial vote of a new term: `OLD` if the storage is old, otherwise none.
     pub(super) fn no_vote(&self) -> Option<NodeId> {
         matches!(self, Storage::Old(_)).then_some(OLD)
     }
 }
 
 impl Node {
-    /// `by` has greeted, and this is what it remembers of this member.
+    /// Handles the greeting of peer `by`, which says what the peer remembers about this member.
     pub fn greeted(&mut self, by: NodeId, memory: Memory) {
         self.relay_greeted(by, memory.relays);
         let memory = if self.options.bugs.has(Bug::OldVotes) { Memory::NONE } else { memory };
@@ -301,15 +311,16 @@ impl Node {
         is_again && self.found.ticks < self.options.election_ticks.saturating_mul(JUST_BACK)
     }
 
-    /// The least log that a candidate must have, besides this member's own: shortly after a start, the longest log among the
-    /// voters that have greeted.
+    /// The entry that a candidate's log must reach, in addition to this member's last entry. Shortly after a start, it
+    /// is the end of the longest log that a voter reported in its greeting.
     pub(super) fn longest_known(&self) -> EntryId {
         let voters = self.found.lasts.iter().filter(|(id, _)| self.members.is_voter(**id));
         let longest = voters.map(|(_, last)| *last).max();
         longest.filter(|_| self.is_just_back()).unwrap_or_default()
     }
 
-    /// While a candidate with the longest log asks for votes, this member goes on waiting for it, however slow the network is.
+    /// Restarts the `JUST_BACK` period when a candidate with the longest log requests a vote. This member thus keeps
+    /// waiting for that candidate, however slow the network is.
     pub(super) fn wait_for_longest(&mut self, asking: EntryId) {
         let longest = self.longest_known();
         if longest > self.log.last() && asking >= longest {
@@ -317,7 +328,7 @@ impl Node {
         }
     }
 
-    /// Tells whether a member with this end of its log may be elected, as far as is known.
+    /// Returns whether a candidate whose log ends at `last` is up to date enough to be elected, as far as is known.
     pub(super) fn is_long_enough(&self, last: EntryId) -> bool {
         last >= self.log.last().max(self.longest_known()) && last.index >= self.heard_commit
     }
@@ -328,7 +339,7 @@ impl Node {
         self.is_just_back() && self.found.lasts.get(&voter).is_some_and(lacks)
     }
 
-    /// Asks the voters with the longest log to stand for election, while this member waits for them.
+    /// Prompts the voters with the longest log to campaign, while this member waits for them.
     fn ask_longest(&mut self) {
         let every_ticks = (self.options.election_ticks / 2).max(1);
         let is_due = self.found.ticks.is_multiple_of(every_ticks) && self.leader.is_none() && self.is_sound();
@@ -401,8 +412,8 @@ impl Node {
         }
     }
 
-    /// Corrects an earlier decision that was made before the member with the newest log had greeted. This member may have voted
-    /// in this term already, so it votes only from the next one on.
+    /// Leaves the old state if a later greeting shows that there are only two voters. This member may already have
+    /// voted in the current term, so it votes only from the next term on.
     fn vote_again_if_one_of_two(&mut self, by: NodeId) {
         if matches!(self.storage, Storage::Old(_)) && self.is_one_of_two() {
             self.out.notices.push(Notice::StorageIsOld { by, last: self.log.last(), votes: true });
@@ -411,7 +422,7 @@ impl Node {
         }
     }
 
-    /// This member has promised something that is not on its disk.
+    /// Handles proof from peer `by` that this member made a promise which is not on its disk.
     fn has_lost(&mut self, by: NodeId, term: Term, index: Index) {
         let is_news = !matches!(self.storage, Storage::Old(_));
         let votes = self.is_one_of_two();
@@ -435,7 +446,7 @@ impl Node {
         self.doubt_leader();
     }
 
-    /// A leader of a new term is not confirmed yet.
+    /// Marks the leader as unconfirmed, for example because a new term has begun.
     pub(super) fn doubt_leader(&mut self) {
         if let Storage::Old(old) = &mut self.storage {
             (old.question, old.until) = (None, None);
@@ -450,12 +461,12 @@ impl Node {
         matches!(self.storage, Storage::Sound)
     }
 
-    /// Tells whether this member's storage went back in time, or would count as such after a restart.
+    /// Returns whether this member's storage is old, or would count as old after a restart.
     pub fn is_old(&self) -> bool {
         matches!(self.storage, Storage::Old(_)) || self.writes.possible_votes().any(|vote| vote == Some(OLD))
     }
 
-    /// The members that have said that their storage went back in time, so they do not vote.
+    /// The members that reported that their storage was rolled back. They do not vote.
     pub fn greeted_old(&self) -> &BTreeSet<NodeId> {
         &self.found.old
     }
@@ -465,7 +476,7 @@ impl Node {
         self.found.lasts.iter().map(|(id, last)| (*id, *last))
     }
 
-    /// Tells whether this member follows its leader. With old storage it must not before the leader is confirmed.
+    /// Returns whether this member may follow its leader. With old storage, the leader must be confirmed first.
     pub fn believes_leader(&self) -> bool {
         match &self.storage {
             Storage::Unchecked(_) => false,
@@ -474,7 +485,8 @@ impl Node {
         }
     }
 
-    /// Tells whether this message may be processed now. Requests and their answers always are.
+    /// Returns whether the storage state allows this message to be processed now. Forwarded client requests and their
+    /// responses always are.
     pub(super) fn is_open_to(&mut self, envelope: &Envelope) -> bool {
         let own_term = self.hard_state.term;
         match (&mut self.storage, &envelope.message) {
@@ -502,8 +514,8 @@ impl Node {
         }
     }
 
-    /// A message came from the leader. Returns whether it counts. If the leader is not confirmed yet, this asks it for a read
-    /// index.
+    /// Returns whether a message from the leader may be processed. If the storage is old and the leader is not
+    /// confirmed yet, requests a read index from it.
     pub(super) fn may_follow(&mut self, leader: NodeId) -> bool {
         if self.believes_leader() {
             return true;
@@ -519,7 +531,8 @@ impl Node {
         false
     }
 
-    /// Tells whether this answers this member's own question. `index`: the leader has committed up to there. `None`: it refuses.
+    /// Consumes the response to the read index request from `may_follow`. Returns false if `id` is another request.
+    /// `index` is the leader's read index, or `None` if the leader rejected the request.
     pub(super) fn takes_answer(&mut self, id: ProposalId, index: Option<Index>) -> bool {
         let own_term = self.hard_state.term;
         let Storage::Old(old) = &mut self.storage else { return false };
@@ -551,7 +564,7 @@ impl Node {
         }
     }
 
-    /// Ends the old state once everything lost is back, durably.
+    /// Leaves the old state once all lost entries are durable again.
     pub(super) fn recover_if_whole(&mut self) {
         let Storage::Old(Old { until: Some(until), .. }) = self.storage else { return };
         if self.catching_up || self.matched_index() < until || self.log.durable() < until {
@@ -559,14 +572,14 @@ impl Node {
         }
         self.storage = Storage::Sound;
         self.hard_state.vote = Some(self.leader.unwrap_or(self.options.id));
-        // Peers that were off for long still remember what was lost, so the starts begin anew.
+        // Peers that were offline for long still remember the lost state, so reset the list of starts.
         self.found.starts.begin_anew();
         (self.found.term, self.found.last) = (self.hard_state.term, self.log.last());
         self.out.notices.push(Notice::StorageIsWhole { last: self.log.last() });
     }
 
-    /// The leader asks for entries after one that is not here. Returns whether it has done so repeatedly: then it counts on an
-    /// acknowledgement that this disk has lost, and only a transfer helps.
+    /// Counts Appends whose `prev` is not in this log. Returns true if the leader keeps sending the same one. The
+    /// leader then relies on an acknowledgement that this disk has lost, and only a copy of the store helps.
     pub(super) fn is_asked_in_vain(&mut self, leader: NodeId, prev: Index) -> bool {
         let asked = (leader, self.hard_state.term, prev);
         let times = if self.asked_in_vain.0 == asked { self.asked_in_vain.1 + 1 } else { 1 };

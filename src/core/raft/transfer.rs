@@ -1,10 +1,13 @@
-//! Transfers leadership (Raft thesis 3.10): the target is brought up to date, then told to stand for election at once. Meanwhile
-//! nothing new is appended, or the target would never be up to date. After one election timeout the leader goes on as before.
+//! Leadership transfer (Raft thesis 3.10). The leader brings the target up to date, then tells it to campaign
+//! immediately. It accepts no proposals meanwhile, or the target might never catch up. It abandons the transfer after
+//! one election timeout.
 //!
-//! A leader hands over by itself when its board has had no room for proposals for an election timeout (`Node::close`), or when its disk
-//! is nearly full (`room`), so that one full disk does not stop all writes. The target must have reported room for as long, so that two boards that are short of
-//! it now and then do not take turns. And there must be a majority without this board, since its disk may be unable to store even
-//! a vote.
+//! A leader also transfers leadership automatically, so that one full disk does not stop all writes. It does so when it
+//! has had no space for proposals for an election timeout (`Node::close`), or when its disk is nearly full (`room`).
+//! There are two conditions:
+//! - The target has reported free space for an election timeout. Otherwise two boards that are occasionally short of
+//!   space would pass leadership back and forth.
+//! - There is a quorum without this board, since its disk may be unable to store even a vote.
 
 use crate::types::{Error, Index, NodeId};
 
@@ -24,7 +27,7 @@ pub(super) struct Transfer {
 }
 
 impl Node {
-    /// Leader: hands leadership to `to`, or to the voter with the longest log. This replaces a transfer that is under way.
+    /// Leader: transfers leadership to `to`, or to the voter with the longest log. Replaces a transfer in progress.
     ///
     /// Errors: `NotLeader`; `BadLeaderTransferee` if `to` is not another voter, or is catching up.
     pub fn transfer_leader(&mut self, to: Option<NodeId>) -> Result<(), Error> {
@@ -48,7 +51,7 @@ impl Node {
         Ok(())
     }
 
-    /// The voter that has acknowledged most; of equals, the one with the smallest id.
+    /// The voter that has acknowledged the most entries. Ties go to the smallest ID.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
         let State::Leader(leader) = &self.state else { return None };
         let rank = |peer: &Progress| (peer.stage != Stage::CatchUp, peer.matched);
@@ -84,8 +87,8 @@ impl Node {
         }
     }
 
-    /// The voter that has acknowledged most, among those that have had room for an election timeout. `None` if those are no
-    /// majority.
+    /// The voter that should take over from a leader with a full disk. It is the most up-to-date of the voters that
+    /// have had free space for an election timeout. `None` if those voters are not a quorum.
     pub(super) fn relief(&self) -> Option<NodeId> {
         let State::Leader(leader) = &self.state else { return None };
         let has_room = |peer: &Progress| {

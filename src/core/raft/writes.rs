@@ -1,6 +1,6 @@
-//! Writes under way: what was handed out with each ticket, until it is reported durable.
+//! Tracks pending WAL writes, from when their ticket is issued until the caller reports it as durable.
 //!
-//! Not here: which entries that makes durable; see `log`.
+//! `log` tracks which entries each write makes durable.
 
 use std::collections::VecDeque;
 
@@ -8,15 +8,15 @@ use crate::types::{HardState, Index, NodeId};
 
 use super::{Ticket, queue::pop_front_if};
 
-/// The most tickets under way. A full disk may accept nothing for a day, and at ten tickets a second a million of them would fill
-/// the memory. A working disk needs only a few.
+/// The most pending writes. A full disk may accept nothing for a day, and at ten tickets per second that would be a
+/// million tickets in memory. A working disk needs only a few.
 const UNDER_WAY_MAX: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct Writes {
     under_way: VecDeque<Write>,
     last: Ticket,
-    /// The term and vote that were handed out last.
+    /// The term and vote of the latest write.
     handed_out: HardState,
     /// The term and vote that the disk holds.
     durable: HardState,
@@ -52,7 +52,7 @@ impl Writes {
         self.durable
     }
 
-    /// The votes that a restart could find: the durable one, and those of the writes under way.
+    /// The votes that could be on disk after a crash: the durable vote, and those of the pending writes.
     pub(super) fn possible_votes(&self) -> impl Iterator<Item = Option<NodeId>> {
         self.under_way.iter().map(|write| write.hard_state.vote).chain([self.durable.vote])
     }

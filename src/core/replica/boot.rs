@@ -1,4 +1,4 @@
-//! Reconciles log and store after a restart.
+//! Reconciles the WAL and the store after a restart.
 
 use crate::{
     raft::Restored,
@@ -8,7 +8,7 @@ use crate::{
 
 use super::jobs;
 
-/// The part of the log that is still on disk.
+/// The contents of the WAL at startup.
 #[derive(Clone, Debug)]
 pub struct Log {
     pub hard_state: HardState,
@@ -42,8 +42,8 @@ pub struct Gap {
     pub log_start: EntryId,
 }
 
-/// Called at every start. If the log's entry at the end of the store has the store's term, the entries after it are kept.
-/// Otherwise the log is from before the store caught up, and is begun anew there.
+/// Computes the startup state. If the log contains the store's last applied entry, the entries after it are kept.
+/// Otherwise the log predates a catch-up of the store, and is reset to start after that entry.
 pub fn reconcile(store: &Store, log: Log) -> Result<Boot, Gap> {
     let applied = store.applied();
     let catching_up = store.receive_mark().is_some();

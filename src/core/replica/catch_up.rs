@@ -1,4 +1,4 @@
-//! Catching up: a member that needs entries older than the leader's log gets the leader's store.
+//! The store transfer protocol. A member that needs entries older than the leader's log gets a copy of the store.
 //!
 //! ```text
 //!   leader (Sender)                                     member (Receiver)
@@ -20,11 +20,11 @@
 //! Invariants
 //! - The receiver's cursor is durable before it is sent, and the sender removes nothing beyond the last cursor that it has
 //!   received. So no tombstone can vanish between a put that was sent and the cursor.
-//! - The sender has applied everything that it sends, so it is committed, whichever member leads now.
-//! - The receiver's store does one job at a time, and nothing else begins meanwhile.
+//! - The sender sends only applied state. That state is committed, whichever member is the leader now.
+//! - The receiver's store runs one job at a time, and no other job starts meanwhile.
 //! - Each side holds at most one piece in memory.
 //!
-//! Not here: the store (see `jobs`), sockets, clocks.
+//! This module does no I/O. The store operations are in `jobs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,7 @@ use super::{Effect, Options, PeerMessage, Piece, Session, TransferDone, Transfer
 pub(super) struct Sender {
     id: NodeId,
     transfers: BTreeMap<NodeId, Transfer>,
-    /// Members that also need a transfer, but must wait for a place.
+    /// Members that need a transfer but must wait, because `transfers_max` are already running.
     queue: BTreeSet<NodeId>,
     transfers_max: usize,
     resend_ticks: u64,
@@ -89,7 +89,7 @@ impl Sender {
         self.give_up_ticks = options.transfer_give_up_ticks;
     }
 
-    /// Raft reports that `peer` needs entries older than the log.
+    /// Starts or queues a transfer to a peer that needs entries older than the log.
     pub(super) fn start(&mut self, peer: NodeId, effects: &mut Vec<Effect>) {
         if self.transfers.contains_key(&peer) {
             return;
@@ -104,7 +104,7 @@ impl Sender {
         effects.push(Effect::Transfer(TransferJob::Open { peer, session }));
     }
 
-    /// This member no longer leads. The next leader starts anew, from the receiver's cursor.
+    /// Cancels all transfers after a loss of leadership. The next leader resumes from each receiver's cursor.
     pub(super) fn stop(&mut self, effects: &mut Vec<Effect>) {
         self.queue.clear();
         while let Some((peer, _)) = self.transfers.pop_first() {
@@ -226,7 +226,7 @@ pub(super) struct Receiver {
     stage: Receiving,
     /// The last entry that is known to be committed, by this board or by the members that sent what it holds.
     committed: EntryId,
-    /// The last transfer that succeeded, to answer a sender that has not learned of it.
+    /// The last successful transfer, kept to answer a sender that missed the `Done`.
     finished: Option<Session>,
 }
 
@@ -279,14 +279,14 @@ impl Receiver {
                 if (current, sender, after) == (session, from, piece.slice.after)
                     && piece.tail.as_ref().is_none_or(|tail| node.is_led_further_by(tail.at.index)) =>
             {
-                // (A sender that was ahead of this member does not end behind it.)
+                // A sender that was ahead of this member never finishes behind it.
                 self.stage = Receiving::Working { session, sender };
                 effects.push(Effect::Transfer(TransferJob::Store { session, piece }));
             }
             _ if self.finished == Some(session) => {
                 effects.push(self.say(from, session, TransferMessage::Done));
             }
-            // This member has restarted meanwhile. A new offer lets it go on from its cursor, if that is still useful.
+            // This member has restarted. Declining leads to a new offer, which resumes from the cursor if possible.
             Receiving::Idle if node.leader() == Some(from) => {
                 let committed = self.committed(node);
                 effects.push(self.say(from, session, TransferMessage::Decline { committed }));
@@ -315,9 +315,9 @@ impl Receiver {
             }
             Receiving::Waiting { .. } | Receiving::Idle => {}
         }
-        // Only the leader of this member's term may decide that the member must catch up: a deposed one does not know how far
-        // this member is. The offer must be ahead of this member, and if the log has that entry, Appends can go on from there. (A
-        // log that is longer but has another entry there differs from the leader's before it.)
+        // Only the current leader may start a catch-up, because a deposed leader does not know this member's progress.
+        // The offer must be ahead of this member. If the log has the offered entry, Appends can continue from there and
+        // no transfer is needed. A longer log with a different entry at that index has diverged from the leader's.
         let at = base.applied;
         let in_log = node.term_at(at.index) == Some(at.term);
         let of_use = node.is_led_further_by(at.index) && (node.is_catching_up() || !in_log);

@@ -1,7 +1,8 @@
-//! Passes events to Raft, and carries out its `Ready` as effects.
+//! Passes events to Raft, and turns its `Ready` into effects.
 //!
-//! Invariants: messages that `Ready` holds back for a ticket are sent only once the log has reported that ticket. Every request
-//! is answered once, as soon as its outcome is certain (`waiting`).
+//! Invariants:
+//! - Messages that depend on a write are sent only after the WAL has reported its ticket.
+//! - Every request is answered exactly once, as soon as its outcome is certain (see `waiting`).
 
 use std::collections::VecDeque;
 
@@ -23,7 +24,7 @@ use super::{
 #[derive(Clone, Debug)]
 pub struct Options {
     pub raft: crate::raft::Options,
-    /// The committed index is written to the log by itself once nothing else was written for this time.
+    /// After this long without a write, the commit index is written to the WAL in a batch of its own.
     pub mark_alone_ticks: u64,
     /// How long a client waits for an answer.
     pub request_timeout_ticks: u64,
@@ -36,12 +37,13 @@ pub struct Options {
     pub transfer_piece_bytes: u64,
     /// A sender repeats its last message after this time without an answer.
     pub transfer_resend_ticks: u64,
-    /// A sender gives up after this time without progress, so that compaction can go on.
+    /// A sender gives up after this time without progress, so that compaction can continue.
     pub transfer_give_up_ticks: u64,
 }
 
-/// The most bytes of proposals that wait for a leader, or that the leader may still refuse. Further waiting ones are answered
-/// "too many requests". This covers all large requests that the HTTP server accepts at once, so a leader change only delays them.
+/// The most bytes of proposals that wait for a leader, or that the leader may still reject. A proposal that must wait
+/// and does not fit gets "too many requests". The limit covers all large requests that the HTTP server accepts at once,
+/// so a leader change only delays them.
 const PENDING_PROPOSALS_BYTES_MAX: u64 = 10 << 20;
 
 #[derive(Debug)]
@@ -49,7 +51,7 @@ pub struct Replica {
     node: Node,
     waiting: Waiting,
     pending_proposals: PendingProposals,
-    /// The leader at the time of the last proposals.
+    /// The leader after the previous event, to detect a leader change.
     led_by: Option<NodeId>,
     reads: Reads,
     /// An unanswered read is sent to the leader again after this time.
@@ -102,7 +104,7 @@ impl Replica {
         }
     }
 
-    /// Changes the timeouts. The length of a tick may have changed, too.
+    /// Applies new timeouts. The length of a tick may have changed too.
     pub fn retime(&mut self, options: &Options) {
         self.node.set_election_ticks(options.raft.election_ticks);
         self.node.set_relay_check_ticks(options.raft.relay_check_ticks);
@@ -119,7 +121,7 @@ impl Replica {
         effects
     }
 
-    /// Must be called at the end: writes the committed index to the log, unless the log has it already.
+    /// Must be called at shutdown. Returns a write of the commit index, unless the WAL already has it.
     pub fn end(&mut self) -> Option<Effect> {
         self.marks.alone(&self.node).map(|committed| self.append_mark(committed))
     }
@@ -254,13 +256,13 @@ impl Replica {
         }
     }
 
-    /// Proposes waiting requests, when a new leader is known or it is time for another try.
+    /// Submits the queued proposals. Called at each tick and when the leader changes.
     fn place(&mut self, effects: &mut Vec<Effect>) {
         self.pending_proposals.retain(|id| self.waiting.has(id));
         if self.node.takes_proposals() {
             let term = self.node.term();
             for (id, proposal) in self.pending_proposals.release() {
-                // On a leader, requests to add a member must be checked again by the caller, so it has to repeat them.
+                // On a leader, the caller must validate a request to add a member again, so make it retry.
                 if self.node.role() == Role::Leader && proposal.adds() {
                     self.waiting.answer(id, Answer::Refused(Error::MembershipBusy), effects);
                     continue;
@@ -288,7 +290,7 @@ impl Replica {
     fn read(&mut self, request: RequestId, effects: &mut Vec<Effect>) {
         if self.admit(request, effects) {
             let id = self.wait(request, Kind::Read);
-            // A leader asks itself, and Raft groups its reads by rounds.
+            // On a leader, Raft itself batches reads by heartbeat round.
             match self.node.role() {
                 Role::Leader => self.node.read_index(id),
                 _ => self.reads.push(id),
@@ -306,8 +308,8 @@ impl Replica {
         }
     }
 
-    /// Handles a certain refusal. Without a leader, or if the leader has no room, the request waits until its timeout: clients of
-    /// the leader itself wait in the same cases.
+    /// Handles a certain rejection. If there is no leader or the leader is overloaded, the request is retried until it
+    /// times out. The leader's own clients wait in the same cases.
     fn refused(&mut self, id: ProposalId, error: Error, effects: &mut Vec<Effect>) {
         let is_leaderless = matches!(error, Error::NoLeader | Error::NotLeader | Error::LeaderChanged);
         if is_leaderless && (self.reads.is_out(id) || self.waiting.is_read(id)) {
@@ -380,7 +382,7 @@ impl Replica {
                 self.waiting.confirmed(id, read.index);
             }
         }
-        // After an uncertain refusal, the next leader's first entry tells more, and soon.
+        // Ignore uncertain rejections. The next leader's first entry will soon settle the outcome.
         for refused in ready.refused.into_iter().filter(|refused| refused.is_certain) {
             self.refused(refused.id, refused.error, effects);
         }
@@ -399,7 +401,7 @@ impl Replica {
         Append { ticket, hard_state, log_start, entries, committed }
     }
 
-    /// A batch that holds only the mark. It repeats the last ticket, so its report changes nothing.
+    /// A write that holds only a commit mark. It reuses the last ticket, so its completion changes nothing.
     fn append_mark(&self, committed: EntryId) -> Effect {
         let (ticket, committed) = (self.last_ticket, Some(committed));
         Effect::Append(Append { ticket, hard_state: None, log_start: None, entries: Vec::new(), committed })

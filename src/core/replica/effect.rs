@@ -1,4 +1,4 @@
-//! Everything that a member can request.
+//! The outputs of a `Replica`: the actions that its caller must perform.
 
 use crate::{
     raft::{Notice, Ticket},
@@ -31,8 +31,8 @@ pub struct Append {
     pub hard_state: Option<HardState>,
     pub log_start: Option<EntryId>,
     pub entries: Vec<Entry>,
-    /// The last entry that was known to be committed when this was written. It is in this write or an earlier one. `None`:
-    /// nothing is, or there is nothing to write. If several writes go into one batch, the last one's value is enough.
+    /// The last entry known to be committed at the time of this write. It is in this write or an earlier one. `None` if
+    /// nothing is committed or there is nothing to write. A batch of several writes needs only the last value.
     pub committed: Option<EntryId>,
 }
 

@@ -1,4 +1,4 @@
-//! Everything that can happen to a member.
+//! The inputs of a `Replica`, and the messages between members.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,7 @@ pub enum Event {
     Tick,
     /// A peer's message has arrived. Its frame was checked.
     Received(PeerMessage),
-    /// A peer's greeting, with what it remembers of this member. Comes before the peer's messages.
+    /// A peer's handshake, with what the peer remembers about this member. It precedes the peer's messages.
     Greeted {
         by: NodeId,
         memory: Memory,
@@ -55,13 +55,14 @@ pub enum Event {
     },
     /// The log has synced everything up to this ticket.
     Persisted(Ticket),
-    /// Whether the log has room. Without it, a leader accepts no proposals.
+    /// Whether the WAL has free space. If not, a leader accepts no proposals.
     LogRoom(bool),
-    /// Whether the store has room in its pending layer. Without it, a leader accepts no proposals.
+    /// Whether the store's pending layer has free space. If not, a leader accepts no proposals.
     StoreRoom(bool),
-    /// Whether the disk has more room than deletes and compactions may need. Without it, the others go on without this member.
+    /// Whether free disk space exceeds the reserve for deletes and compactions. If not, the cluster continues without
+    /// this member.
     DatabaseRoom(bool),
-    /// Whether this member's data differs from the majority's. Then it feeds no learner.
+    /// Whether this member's data differs from the majority's. If so, it does not relay entries to learners.
     Corrupt(bool),
     /// The store has applied everything up to `index`. `outcomes` are those of commands that were proposed here.
     Applied {
@@ -82,7 +83,7 @@ pub enum PeerMessage {
         session: Session,
         message: TransferMessage,
     },
-    /// For the caller of the replica, like the next two. The asking member chooses `number`.
+    /// The replica's caller handles `Question`, `Reply` and `Digest`. The requester chooses `number`.
     Question {
         from: NodeId,
         to: NodeId,
@@ -130,19 +131,19 @@ impl PeerMessage {
     }
 }
 
-/// The messages of a transfer: `Offer`, then `Want` and `Slice` in turn, then `Done`. The sender repeats its last message when no
-/// answer comes. A receiver ignores repeated messages.
+/// The messages of a store transfer: `Offer`, then alternating `Want` and `Slice`, then `Done`. The sender resends its
+/// last message if it gets no response. The receiver ignores duplicates.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TransferMessage {
     /// Sender: how far its store has applied entries and removed compacted records. It can bring the receiver there, or further.
     Offer { base: TransferBase },
-    /// Receiver: everything up to `after` is durable, so the next piece may come. It knows that `committed` is committed.
+    /// Receiver: everything up to `after` is durable, so send the next piece. `committed` is known to be committed.
     Want { after: KeyRev, committed: EntryId },
     /// Sender: the records after the slice's cursor. The last piece has the tail.
     Slice(Box<Piece>),
     /// Receiver: the transfer is complete.
     Done,
-    /// Receiver: refuses, because it is ahead of the offer. It knows that `committed` is committed.
+    /// Receiver: declines the offer, because it is ahead of it. `committed` is known to be committed.
     Decline { committed: EntryId },
 }
 
@@ -162,7 +163,7 @@ pub enum TransferDone {
         session: Session,
         base: TransferBase,
     },
-    /// `None`: this store has not applied as much as the receiver has, so ask again later.
+    /// `piece` is `None` if this store is still behind the receiver's cursor. The sender retries later.
     Read {
         peer: NodeId,
         session: Session,

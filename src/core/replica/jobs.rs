@@ -1,6 +1,6 @@
-//! The jobs that the owner of the store runs for `Effect::Apply` and `Effect::Transfer`, one after the other.
+//! The store operations behind `Effect::Apply` and `Effect::Transfer`. The owner of the store runs them one at a time.
 //!
-//! Not here: decisions, which are made by `Replica`.
+//! `Replica` makes all decisions. These functions only carry them out.
 
 use crate::{
     store::{Applying, ReceiveEnd, Store, StoreError, TransferId},
@@ -9,10 +9,10 @@ use crate::{
 
 use super::{Event, Piece, Session, TransferDone, TransferJob};
 
-/// Applies the next entry, and returns its outcome if `origin` proposed it. `None`: only a part of the entry was applied. Apply
-/// it again once the store has room.
+/// Applies the next entry. The returned event includes the outcome if `origin` proposed the entry. Returns `None` if
+/// only part of the entry was applied. Call again with the same entry once the store has space.
 ///
-/// Errors end the member: a command that this build does not know, or a store that cannot be read.
+/// Errors are fatal: a command that this version does not know, or an unreadable store.
 pub fn apply(store: &mut Store, entry: &Entry, origin: NodeId) -> Result<Option<Event>, StoreError> {
     let Applying::Done(outcome) = store.apply(entry)? else { return Ok(None) };
     let own = proposal_of(entry).filter(|id| id.origin == origin);
@@ -35,8 +35,8 @@ pub fn needs_quiet(job: &TransferJob) -> bool {
     }
 }
 
-/// Runs one job of a transfer, with pieces of at most `piece_bytes`. `None`: there is nothing to report. If `needs_quiet(&job)`,
-/// no flush may be under way.
+/// Runs one job of a transfer, with pieces of at most `piece_bytes`. Returns `None` if there is nothing to report. If
+/// `needs_quiet(&job)` is true, no flush may be in progress.
 pub fn transfer(
     store: &mut Store,
     job: TransferJob,

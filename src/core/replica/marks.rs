@@ -1,10 +1,11 @@
-//! Marks in the log: they say which entries were known to be committed, for a start without a leader.
+//! Commit marks: WAL records of the commit index. They let a member apply committed entries at startup, without a
+//! leader.
 //!
-//! Each batch has a mark, made together with its entries, so it names the entry before them at best. If nothing follows, the
-//! newest mark is written as a batch of its own when the process is told to end, and once nothing was written for a while
-//! (`Options::mark_alone_ticks`). So a single put costs a card one write, and a power cut costs at most the marks of that time.
+//! Each batch includes a mark. The mark is created together with the batch's entries, so at best it names the entry
+//! before them. The latest mark gets a batch of its own at shutdown, or after `Options::mark_alone_ticks` without a
+//! write. So a single put costs one write to the SD card, and a power cut loses at most the marks of that period.
 //!
-//! A sole voter needs none: it elects itself, and then its whole log is committed.
+//! A single voter needs no marks. It elects itself, which commits its whole log.
 
 use crate::{
     raft::Node,
@@ -20,7 +21,7 @@ pub(super) struct Marks {
 }
 
 impl Marks {
-    /// `marked` is in the log already.
+    /// `marked` is the commit index that the WAL already records.
     pub(super) fn new(marked: Index) -> Marks {
         Marks { marked, written_tick: 0 }
     }

@@ -9,17 +9,17 @@
 //!                        +-----------+   +----> Answer    to a client
 //! ```
 //!
-//! - `event`, `effect`: everything that can happen to a member, and everything that it can request. A log of them is a flight
-//!   recorder; events from a seeded generator make a simulation.
-//! - `core`: passes events to Raft, and carries out its `Ready` as effects, in the order that `Ready` demands.
-//! - `waiting`: the requests that wait for an answer, and their deadlines.
-//! - `catch_up`: the messages by which a member that is behind the log gets the leader's store.
-//! - `jobs`: what the owner of the store does for `Effect::Apply` and `Effect::Transfer`.
-//! - `marks`: when the committed index is written to the log.
-//! - `boot`: reconciles log and store after a restart.
+//! - `event`, `effect`: the inputs and outputs. A log of them is a flight recorder, and events from a seeded generator
+//!   make a simulation.
+//! - `core`: passes events to Raft, and turns its `Ready` into effects in the required order.
+//! - `waiting`: pending client requests and their deadlines.
+//! - `catch_up`: sends the leader's store to a member that is too far behind for the log.
+//! - `jobs`: the store operations behind `Effect::Apply` and `Effect::Transfer`.
+//! - `marks`: decides when to write the commit index to the WAL.
+//! - `boot`: reconciles the WAL and the store after a restart.
 //!
-//! Not here: sockets, files, clocks, threads. Their owner passes events in and carries effects out. Effects of one kind must be
-//! carried out in order; effects of different kinds need not wait for each other.
+//! The caller owns all sockets, files, clocks and threads. It passes events in and performs the effects. Effects of one
+//! kind must be performed in order. Effects of different kinds need not wait for each other.
 
 pub mod boot;
 mod catch_up;

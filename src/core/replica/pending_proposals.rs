@@ -1,8 +1,8 @@
-//! Proposals that arrive while there is no leader, or while it hands over. They wait for the next leader, as in etcd, so that
-//! clients see a short delay instead of an error.
+//! Holds proposals that arrive while there is no leader, or during a leadership transfer. They wait for the next
+//! leader, as in etcd, so that clients see a short delay instead of an error.
 //!
-//! A proposal that was passed on to a leader waits again only if that leader has certainly refused it: then no other member has
-//! it, or will. A proposal with an uncertain outcome is never repeated.
+//! A forwarded proposal is retried only after a certain rejection, which means that no member has accepted it or ever
+//! will. A proposal with an unknown outcome is never retried.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,7 +27,7 @@ impl Proposal {
     }
 }
 
-/// Proposals that wait here or were passed on. They share one limit in bytes; their number is limited by that of requests.
+/// Waiting and forwarded proposals. They share one limit in bytes, and `Options::requests_max` limits their number.
 #[derive(Debug)]
 pub(super) struct PendingProposals {
     waiting: VecDeque<(ProposalId, Proposal)>,
@@ -41,7 +41,7 @@ impl PendingProposals {
         PendingProposals { waiting: VecDeque::new(), handed_on: BTreeMap::new(), bytes: 0, bytes_max }
     }
 
-    /// Returns false if there is no room.
+    /// Queues a proposal until there is a leader. Returns false if that would exceed the byte limit.
     pub(super) fn hold(&mut self, id: ProposalId, proposal: Proposal) -> bool {
         let fits = self.take_room(&proposal);
         if fits {
@@ -50,7 +50,7 @@ impl PendingProposals {
         fits
     }
 
-    /// Keeps a copy, if there is room, in case the leader refuses the proposal.
+    /// Keeps a copy of a forwarded proposal, if it fits, in case the leader rejects it.
     pub(super) fn handed_on(&mut self, id: ProposalId, proposal: &Proposal) {
         if self.take_room(proposal) {
             self.handed_on.insert(id, proposal.clone());
@@ -64,14 +64,14 @@ impl PendingProposals {
         fits
     }
 
-    /// The leader refused the proposal, so it waits again. Returns false if there is no copy.
+    /// Requeues a forwarded proposal that the leader rejected. Returns false if no copy was kept.
     pub(super) fn hold_again(&mut self, id: ProposalId) -> bool {
         let Some(proposal) = self.handed_on.remove(&id) else { return false };
         self.waiting.push_back((id, proposal));
         true
     }
 
-    /// The proposal was answered.
+    /// Drops the copy of a proposal that has been answered.
     pub(super) fn forget(&mut self, id: ProposalId) {
         if let Some(proposal) = self.handed_on.remove(&id) {
             self.bytes -= proposal.bytes();

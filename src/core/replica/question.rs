@@ -1,11 +1,11 @@
-//! Questions between members that Raft does not answer: about what only the leader knows and no log holds, and from the leader to
-//! others. The replica only carries them; its caller asks and answers.
+//! Requests between members that bypass Raft. Most ask for state that only the leader has and that is not in the log.
+//! Some go from the leader to other members. The replica only defines them. Its caller sends and answers them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::types::{LeaseId, NodeId};
 
-/// Each may be asked any number of times.
+/// A request to another member. Every request is safe to retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
     /// Renew this lease for its full time.
@@ -16,9 +16,9 @@ pub enum Question {
     Roles,
     /// From the leader to a learner: fetch the CA key from here, because you will soon vote. Since level 2.
     CaKey,
-    /// To the member that has made this token: whose login is it? Since level 4.
+    /// To the member that issued this token: which user does it belong to? Since level 4.
     Login(String),
-    /// How far each member is. Only to a leader that has greeted with `Memory::relays`.
+    /// The replication status of each member. Sent only to a leader that set `Memory::relays` in its handshake.
     Positions,
     /// The member's conditions. `of_all` asks the leader to collect those of all members.
     Conditions {
@@ -28,7 +28,7 @@ pub enum Question {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The asked member does not lead, or could not confirm that it does.
+    /// The member is not the leader, or could not confirm that it is.
     NotLeading,
     /// The granted TTL in seconds. `None`: there is no such lease.
     KeptAlive(Option<i64>),
@@ -47,8 +47,8 @@ pub enum Reply {
     Conditions(String),
 }
 
-/// The number of a `Reply::Roles` that answers no question. Builds that do not know it ignore it, like all replies that they do
-/// not wait for.
+/// The `number` of an unsolicited `Reply::Roles`. Older versions ignore it, like any reply that they are not waiting
+/// for. The content depends on the direction:
 ///
 /// - To the leader: the members that the sender cannot reach, each with the reason.
 /// - From the leader: the members that the receiver must try to reach, because it may vote with them soon.

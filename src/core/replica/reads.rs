@@ -1,24 +1,25 @@
-//! Groups the reads of this board's clients: there is one question to the leader at a time, however many reads wait.
+//! Batches the linearizable reads of this board's clients. At most one read index request (a `Question`) is in flight
+//! to the leader, however many reads are waiting.
 //!
 //! ```text
 //!   arrive --> next --ask--> out --confirmed or refused--> all of them answered
 //! ```
 //!
-//! A question serves only reads that had arrived before it was asked. It may be repeated after a loss: it writes nothing, and an
-//! answer to any copy is valid, since all its reads had arrived before the first copy.
+//! A request covers only reads that arrived before it was first sent. It can be retried after a loss: it writes
+//! nothing, and the response to any copy is valid for all of its reads.
 
 use crate::types::{NodeId, ProposalId};
 
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// Reads that arrived since the last question.
+    /// Reads that arrived since the last request.
     next: Vec<ProposalId>,
     out: Option<Question>,
 }
 
 #[derive(Debug)]
 struct Question {
-    /// The question has the id of the first read.
+    /// The reads that this request covers. The request uses the ID of the first.
     reads: Vec<ProposalId>,
     leader: Option<NodeId>,
     age_ticks: u64,
@@ -29,7 +30,7 @@ impl Reads {
         self.next.push(id);
     }
 
-    /// The next question, if one must be asked now.
+    /// Starts a request for the waiting reads, unless one is in flight. Returns its ID.
     pub(super) fn ask(&mut self, leader: Option<NodeId>) -> Option<ProposalId> {
         if self.out.is_some() || self.next.is_empty() {
             return None;
@@ -40,7 +41,7 @@ impl Reads {
         first
     }
 
-    /// Drops reads that no client waits for any more. (A question that was sent keeps its id.)
+    /// Drops queued reads that no client is waiting for. A request in flight keeps its ID.
     pub(super) fn retain(&mut self, is_awaited: impl Fn(ProposalId) -> bool) {
         self.next.retain(|id| is_awaited(*id));
     }
@@ -51,7 +52,8 @@ impl Reads {
         }
     }
 
-    /// The question, if it must be repeated: there is another leader, or there was no answer for this long.
+    /// Returns the ID of the request in flight if it must be retried, because the leader changed or `again_ticks`
+    /// passed.
     pub(super) fn again(&mut self, leader: Option<NodeId>, again_ticks: u64) -> Option<ProposalId> {
         let question = self.out.as_mut()?;
         if leader.is_none() || question.leader == leader && question.age_ticks < again_ticks {
@@ -61,8 +63,8 @@ impl Reads {
         question.reads.first().copied()
     }
 
-    /// The asked member did not lead, or this board was not ready for the answer. The reads wait for a leader, and are asked for
-    /// again at the next tick.
+    /// Handles a rejection: the receiver was not the leader, or this board was not ready for the response. The reads
+    /// wait for a leader and are retried at the next tick.
     pub(super) fn refused(&mut self, id: ProposalId) {
         match &mut self.out {
             Some(question) if question.reads.first() == Some(&id) => question.leader = None,
@@ -74,7 +76,7 @@ impl Reads {
         self.out.as_ref().is_some_and(|question| question.reads.first() == Some(&id))
     }
 
-    /// All reads of the question with this id. Empty if it was answered already.
+    /// Completes the request with this ID and returns its reads. Empty if it was already completed.
     pub(super) fn answered(&mut self, id: ProposalId) -> Vec<ProposalId> {
         if self.is_out(id) {
             self.out.take().map_or_else(Vec::new, |question| question.reads)

@@ -1,9 +1,11 @@
-//! The requests that wait for an answer, and their deadlines.
+//! Tracks pending client requests and their deadlines.
 //!
-//! A leader accepts a proposal only in the term in which it was sent (`raft::Node::step`), so its entry has that term. Terms
-//! never decrease along the log, so the entry is applied before the first entry of a later term, or never. Every new leader
-//! begins with such an entry. When it is applied, all waiting proposals of earlier terms are certain to have failed. That an
-//! entry was replaced in this board's log proves nothing: another member may still have it, and be elected.
+//! A leader accepts a proposal only in the term in which it was sent (`raft::Node::step`), so its entry has that term.
+//! Terms never decrease along the log, so the entry is applied before the first entry of a later term, or never. Every
+//! new leader appends such a first entry. Once it is applied, all pending proposals of earlier terms have certainly
+//! failed.
+//!
+//! It proves nothing if an entry is replaced in this board's log. Another member may still have it and be elected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,14 +41,15 @@ pub(super) enum Kind {
 }
 
 impl Waiting {
-    /// `life` identifies this start of the process. It is random, so that no answer reaches a request of another start.
+    /// `life` is a random ID for this run of the process, so that a late response cannot match a request of another
+    /// run.
     pub(super) fn new(origin: NodeId, life: u32, timeout_ticks: u64) -> Waiting {
         let (requests, confirmed) = (BTreeMap::new(), BTreeSet::new());
         Waiting { origin, next: u64::from(life) << 32, timeout_ticks, requests, confirmed }
     }
 
-    /// Changes the timeout of requests. Waiting ones keep the same share of their time, since the length of a tick may have
-    /// changed.
+    /// Changes the request timeout. Pending requests keep the same fraction of their time, since the length of a tick
+    /// may have changed.
     pub(super) fn set_timeout(&mut self, ticks: u64, now_tick: u64) {
         for request in self.requests.values_mut() {
             let left = request.deadline_tick.saturating_sub(now_tick);
@@ -59,7 +62,7 @@ impl Waiting {
         self.requests.len()
     }
 
-    /// `term` is that of this board.
+    /// Registers a request and returns its proposal ID. `term` is this board's current term.
     pub(super) fn add(&mut self, id: RequestId, kind: Kind, term: Term, now_tick: u64) -> ProposalId {
         let number = self.next;
         self.next += 1;
@@ -68,7 +71,7 @@ impl Waiting {
         ProposalId { origin: self.origin, number }
     }
 
-    /// Answers the request with this id, if it belongs to this start and still waits.
+    /// Answers the request with this ID, if it is from this run of the process and still pending.
     pub(super) fn answer(&mut self, id: ProposalId, answer: Answer, effects: &mut Vec<Effect>) {
         if let Some(request) = self.take(id) {
             effects.push(Effect::Answer { request: request.id, answer });
@@ -111,13 +114,15 @@ impl Waiting {
         }
     }
 
-    /// An entry of this term was applied, after the outcomes of all earlier entries.
+    /// Fails the proposals of earlier terms. Call it when an entry of `term` is applied, after delivering the outcomes
+    /// of all earlier entries.
     pub(super) fn term_applied(&mut self, term: Term, effects: &mut Vec<Effect>) {
         let is_over = |request: &Request| request.kind == Kind::Proposal && request.term < term;
         self.end(is_over, &Answer::Refused(Error::LeaderChanged), effects);
     }
 
-    /// A transfer has filled the store, so it is unknown which proposals it contains.
+    /// Answers all pending proposals with an unknown outcome. After a store transfer, the store may contain any of
+    /// them.
     pub(super) fn caught_up(&mut self, effects: &mut Vec<Effect>) {
         let is_proposal = |request: &Request| request.kind == Kind::Proposal;
         self.end(is_proposal, &Answer::Unknown(Error::Timeout), effects);

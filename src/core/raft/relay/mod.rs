@@ -1,5 +1,6 @@
-//! Learners are fed by other members, so that a hundred of them cost the leader nothing. A committed entry never changes, so it may come
-//! from any member that has it.
+//! Relays committed entries to learners through other members, so that a hundred learners do not load the leader. A
+//! committed entry never changes, so it can come from any member that has it. The member that *feeds* a learner, by
+//! sending it entries, is the learner's *source*.
 //!
 //! ```text
 //!   leader                      learner                       source
@@ -9,19 +10,20 @@
 //!     <------- Position(source)    Want(after) -------------->
 //!     stops sending                ...
 //!     Assign, now and then ---->
-//!     <------- Position(source)    ... silence, End, a gap, no room
+//!     <------- Position(source)    ... silence, End, a gap, memory limit
 //!     <--------- Position(none)
 //!     Append, as to any peer -->
 //! ```
 //!
-//! - The leader stops only after the source has delivered, so a source that cannot be reached does no harm.
-//! - One `Entries` is under way to a learner at a time. So there is no window and no reordering, and batches grow with the load.
-//! - Nothing is repaired here: at any trouble the learner returns to the leader. Sources send no stores, and keep no log for a learner
-//!   that is silent or far behind.
-//! - Nothing here counts for a majority, and all of it ends with the term.
-//! - Only members that have said in their greeting that they know these messages get any.
+//! - The leader stops sending only after the source has delivered, so an unreachable source is harmless.
+//! - At most one `Entries` message is in flight to a learner. So there is no window and no reordering, and batches grow
+//!   with the load.
+//! - Relaying does no recovery: on any problem the learner falls back to the leader. A source never sends the store,
+//!   and keeps no entries for a learner that is silent or far behind.
+//! - Relayed entries do not count towards a quorum, and all subscriptions end with the term.
+//! - Relay messages are sent only to members that announced support for them in their handshake.
 //!
-//! `tree` is the leader's part, `source` the source's, and `subscription` the learner's.
+//! `tree` is the leader's side, `source` the source's, and `subscription` the learner's.
 
 mod source;
 mod subscription;
@@ -41,16 +43,18 @@ use self::{
 };
 use super::{Message, Node, message::so_many};
 
-/// The order of fields and variants is a format, as in `Message`.
+/// A relay message. The order of fields and variants is part of the wire format, as in `Message`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Relay {
-    /// Leader to learner: take entries from this source, or from the leader again. `number` rises with each decision of the term.
+    /// Leader to learner: get entries from this source, or from the leader if `None`. `number` identifies the
+    /// assignment, and increases with each new assignment in the term.
     Assign { number: u64, source: Option<NodeId> },
-    /// Learner to leader: whether the source of that decision feeds it, and how far it is.
+    /// Learner to leader: whether the source of assignment `number` is delivering, and the learner's commit index.
     Position { number: u64, is_fed: bool, commit: Index },
     /// Learner to source: send the committed entries after this index.
     Want { request: RelayRequest, after: Index },
-    /// Source to learner: committed entries, or none as a heartbeat. `silent_ticks`: how old the source's news of the leader is.
+    /// Source to learner: committed entries, or none as a heartbeat. `silent_ticks` is the time since the source last
+    /// heard from the leader.
     Entries {
         request: RelayRequest,
         leader: NodeId,
@@ -59,25 +63,26 @@ pub enum Relay {
         #[serde(deserialize_with = "so_many")]
         entries: Vec<Entry>,
     },
-    /// Between source and learner, either way: the subscription of that decision is over.
+    /// Between source and learner, in either direction: the subscription of assignment `number` has ended.
     End { number: u64 },
-    /// Source to leader: the learner of that decision no longer asks.
+    /// Source to leader: the learner of assignment `number` has stopped sending requests.
     Silent { number: u64, learner: NodeId },
 }
 
-/// The number of the leader's decision, and a count of the learner's requests since. Late and repeated messages are known by it.
+/// Identifies a learner's request, to detect late and duplicate messages: the number of the assignment, and the count
+/// of requests under it.
 pub type RelayRequest = (u64, u64);
 
-/// What every member keeps.
+/// The relay state of a member, both as a source and as a subscriber.
 #[derive(Debug, Default)]
 pub(super) struct Relaying {
-    /// The peers whose builds know these messages.
+    /// The peers whose version supports relaying.
     capable: BTreeSet<NodeId>,
     subscribers: BTreeMap<NodeId, Subscriber>,
     pace: Pace,
     subscription: Subscription,
     is_corrupt: bool,
-    /// Entries from a source are written at the next tick, together. No member waits for that: a majority has them already.
+    /// Relayed entries are written in one batch at the next tick. No member waits for this, since a quorum has them.
     pub(super) defers_writes: bool,
 }
 
@@ -89,24 +94,24 @@ impl Relaying {
 }
 
 impl Node {
-    /// For when the length of a tick has changed.
+    /// Updates `Options::relay_check_ticks` after the length of a tick has changed.
     pub fn set_relay_check_ticks(&mut self, ticks: u32) {
         self.options.relay_check_ticks = ticks;
     }
 
-    /// A member whose data differs from the majority's feeds no other.
+    /// Records whether this member's data differs from the majority's. A corrupt member does not relay.
     pub fn set_corrupt(&mut self, is_corrupt: bool) {
         self.relaying.is_corrupt = is_corrupt;
     }
 
-    /// Tells whether this peer's build knows sources and positions.
+    /// Returns whether this peer's version supports relaying and position reports.
     pub fn knows_relay(&self, peer: NodeId) -> bool {
         self.relaying.capable.contains(&peer)
     }
 
     pub(super) fn relay_greeted(&mut self, by: NodeId, is_capable: bool) {
         let capable = &mut self.relaying.capable;
-        // A peer may greet before it is known as a member, so others are only dropped when they are many.
+        // A peer may connect before it is known as a member, so drop non-members only when the set grows large.
         if capable.len() > 2 * limits::LEARNERS_MAX as usize {
             capable.retain(|id| self.members.latest().contains(*id));
         }
@@ -153,7 +158,8 @@ impl Node {
         self.say(to, Message::Relay(message));
     }
 
-    /// Tells whether this member is well enough to feed others or to be fed by them. All other cases are the leader's.
+    /// Returns whether this member is healthy enough to be a source or a subscriber. If not, it deals only with the
+    /// leader.
     fn may_relay(&self) -> bool {
         let follows = self.leader.is_some_and(|leader| leader != self.options.id);
         follows && self.is_sound() && !self.catching_up && self.full.is_none() && !self.relaying.is_corrupt

@@ -1,7 +1,7 @@
-//! The source's part: answers each request of a learner with committed entries from the log in memory.
+//! The source's side of relaying: answers each learner's request with committed entries from the in-memory log.
 //!
-//! Heartbeats are passed on when they arrive, and not by a timer. So the news of the leader is as fresh at the end of a chain as at its
-//! beginning, and a source that is cut off from the leader falls silent.
+//! Heartbeats are forwarded when they arrive, not on a timer. So they are as fresh at the end of a chain as at its
+//! start, and a source that is cut off from the leader goes silent.
 
 use crate::types::{Bug, EntryId, Index, NodeId};
 
@@ -10,18 +10,18 @@ use super::{Node, Relay, RelayRequest};
 #[derive(Debug)]
 pub(super) struct Subscriber {
     request: RelayRequest,
-    /// `None`: the request was answered.
+    /// The index after which the learner wants entries. `None` once the request has been answered.
     after: Option<Index>,
-    /// The last entry that it has or was sent.
+    /// The last entry that the learner has or was sent.
     sent: Index,
     /// Ticks since the last answer.
     quiet_ticks: u32,
-    /// It gets an answer even without entries.
+    /// Respond even if there are no entries, as a heartbeat.
     is_due: bool,
 }
 
-/// Each batch that a root of the tree sends becomes two messages for every learner below it. So under lasting load, the roots of a large
-/// tree send once a tick. A single burst is not delayed.
+/// Rate limit for the roots of a large relay tree. Each batch from a root costs two messages for every learner below
+/// it, so under sustained load a root sends once per tick. A single burst is not delayed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
     /// The commit index at the last tick.
@@ -29,7 +29,7 @@ pub(super) struct Pace {
     busy_ticks: u32,
 }
 
-/// A burst may span two ticks.
+/// Load counts as sustained after this many busy ticks. A single burst may span two ticks.
 const LASTING_TICKS: u32 = 3;
 
 impl Subscriber {
@@ -40,7 +40,7 @@ impl Subscriber {
 
 impl Node {
     pub(super) fn on_want(&mut self, from: NodeId, request: RelayRequest, after: Index) {
-        // The leader keeps to the fanout. Learners that it has moved may still be here for a moment.
+        // The leader enforces the fanout. Allow more here, because learners that it has moved may still be listed.
         let has_room = self.relaying.subscribers.len() < 2 * self.options.relay_fanout;
         let is_welcome = has_room && self.may_feed() && self.members.latest().contains(from);
         match self.relaying.subscribers.get_mut(&from) {
@@ -61,8 +61,8 @@ impl Node {
         self.relaying.subscribers.retain(|id, known| (*id, known.request.0) != (from, number));
     }
 
-    /// Later entries may stay in memory for one more tail. A few large values would otherwise be gone within one round trip, and
-    /// healthy learners would need the store.
+    /// The lowest index sent to any subscriber. Entries after it may use another `tail_bytes_max` of memory. Otherwise
+    /// a few large values would be evicted within one round trip, and healthy learners would need a copy of the store.
     pub(in crate::raft) fn oldest_relayed(&self) -> Option<Index> {
         self.relaying.subscribers.values().map(|one| one.sent).min()
     }
@@ -71,7 +71,8 @@ impl Node {
         self.may_relay() && self.elapsed_ticks < self.options.election_ticks
     }
 
-    /// There is news of the leader. A voter gets it at every tick, and passes on only as much as learners need.
+    /// Forwards a heartbeat from the leader to the subscribers. A voter receives one at every tick, so it forwards only
+    /// as many as learners need.
     pub(in crate::raft) fn pass_on_heartbeat(&mut self) {
         if self.relaying.subscribers.is_empty() {
             return;
@@ -107,13 +108,13 @@ impl Node {
             Pace { commit, busy_ticks: if is_busy { pace.busy_ticks.saturating_add(1) } else { 0 } };
     }
 
-    /// The last entry that may be passed on now.
+    /// The last entry that may be relayed now.
     fn last_to_relay(&self) -> Index {
         if self.options.bugs.has(Bug::RelayUncommitted) {
             return self.log.last().index;
         }
         let (Pace { commit: paced, busy_ticks }, commit) = (self.relaying.pace, self.log.commit());
-        // What waits must stay well within the log in memory.
+        // Delayed entries must stay well within the in-memory log.
         let may_wait = busy_ticks >= LASTING_TICKS
             && paced >= self.log.before().index
             && self.log.bytes_between(paced, commit) < self.options.tail_bytes_max / 8;

@@ -1,4 +1,4 @@
-//! The learner's part: asks its source for entries, and returns to the leader at any trouble.
+//! The learner's side of relaying: requests entries from its source, and falls back to the leader on any problem.
 
 use std::iter::once;
 
@@ -9,15 +9,15 @@ use crate::{
 
 use super::{Node, Relay, RelayRequest};
 
-/// The first answer of a source may need a connection and a handshake: it gets this many election timeouts.
+/// Election timeouts allowed for a source's first response, which may need a new connection and a handshake.
 pub(super) const FIRST_ANSWER_TIMEOUTS: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Subscription {
-    /// The leader's newest decision.
+    /// The number of the leader's latest `Assign`.
     number: u64,
     leader: NodeId,
-    /// Ticks since the leader has named it.
+    /// Ticks since the leader last sent that `Assign`.
     unchecked_ticks: u32,
     /// Ticks since the last request, to the source or to the leader.
     waited_ticks: u32,
@@ -42,7 +42,7 @@ impl Node {
         Some(source)
     }
 
-    /// The member that sends this one its entries. `None`: it leads, or has no leader.
+    /// The member that sends entries to this one. `None` if this member is the leader or has no leader.
     pub fn source(&self) -> Option<NodeId> {
         match self.relaying.subscription.stage {
             Stage::Subscribed { source, answers: 1.. } => Some(source),
@@ -92,7 +92,7 @@ impl Node {
         self.relay(leader, Relay::Position { number, is_fed, commit: self.log.commit() });
     }
 
-    /// False: there was none.
+    /// Ends the subscription. Returns false if there was none.
     fn leave_source(&mut self) -> bool {
         let end = Relay::End { number: self.relaying.subscription.number };
         self.subscribed_to().map(|source| self.relay(source, end)).is_some()
@@ -139,7 +139,7 @@ impl Node {
         self.ask_source();
     }
 
-    /// False: they do not follow this log, or there is no room for all of them.
+    /// Appends and commits relayed entries. Returns false if they do not continue this log or do not all fit in memory.
     fn take_committed(&mut self, source: NodeId, prev: EntryId, entries: Vec<Entry>) -> bool {
         let term = self.hard_state.term;
         if !is_sound(prev, &entries, term) {
@@ -174,10 +174,12 @@ impl Node {
         match stage {
             Stage::Subscribed { source, answers } => {
                 let long_ticks = election_ticks.saturating_mul(FIRST_ANSWER_TIMEOUTS);
-                // Later than a heartbeat is due, and early enough for the leader to feed it within an election timeout.
+                // Longer than the heartbeat interval, but short enough for the leader to take over within an
+                // election timeout.
                 let timeout_ticks =
                     if answers == 0 { long_ticks } else { election_ticks - election_ticks / 5 };
-                // Its requests go to the leader, so it must not seem led if it reaches only its source.
+                // Client requests go to the leader, so a learner that reaches only its source must not appear to
+                // have a leader.
                 let is_cut_off = unchecked_ticks > self.options.relay_check_ticks.saturating_add(long_ticks);
                 if waited_ticks >= timeout_ticks || is_cut_off || !self.may_subscribe(source) {
                     self.return_to_leader();

@@ -1,14 +1,14 @@
-//! The leader's part: which learner is fed by which member.
+//! The leader's side of relaying: assigns a source to each learner.
 //!
 //! ```text
 //!   leader --+-- voter --+-- learner --+-- learner       the shallowest member with a free place is the next source
 //!            '-- voter   '-- ..        '-- ..
 //!
-//!   Direct --up to date--> Offered --the source delivers--> Fed --any trouble, or a promotion--> Direct
+//!   Direct --up to date--> Offered --the source delivers--> Fed --any problem, or a promotion--> Direct
 //! ```
 //!
-//! A learner that is `Fed` is not in `Leader::peers`, so no proposal or acknowledgement spends time on it. A learner that returns keeps
-//! its own subscribers, and takes them along to its next source.
+//! A learner that is `Fed` is not in `Leader::peers`, so it adds no work to proposals or acknowledgements. A learner
+//! that falls back to the leader keeps its own subscribers, and takes them along to its next source.
 
 use std::{
     cmp::Reverse,
@@ -24,27 +24,30 @@ use crate::{
 
 use super::{Node, Relay, subscription::FIRST_ANSWER_TIMEOUTS};
 
-/// Without another voter that can be a source, the leader feeds this many learners: as many as it has followers in a cluster of three.
+/// If no other voter can be a source, the leader feeds this many learners, like the followers of a three-node cluster.
 const ROOTS: usize = 2;
 
-/// A source that has never delivered to a learner is not offered to it again for this many checks, unless it restarts.
+/// A source that never delivered to a learner is not offered to it again for this many check intervals, unless the
+/// source restarts.
 const SHUNNED_CHECKS: u64 = 20;
 
-/// A learner stays with the leader for an election timeout, doubled this often at most by sources that fail it in a row.
+/// After a source fails, the learner stays with the leader for an election timeout. The time doubles with each
+/// consecutive failure, at most this many times.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// A learner whose promotion was asked for stays with the leader for this many election timeouts: longer than a request is repeated.
+/// After a promotion request, the learner stays with the leader for this many election timeouts. That is longer than
+/// the request is retried.
 const PROMOTION_TIMEOUTS: u64 = 30;
 
-/// How far a member is, as the leader knows it. The order of the fields is a format.
+/// A member's replication status, as the leader knows it. The order of the fields is part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub id: NodeId,
     /// The member that sends it entries.
     pub source: NodeId,
-    /// Committed entries that it lacks. `None`: it has not told this leader.
+    /// The number of committed entries that the member lacks. `None` if it has not reported to this leader.
     pub behind: Option<u64>,
-    /// That was so this long ago.
+    /// The age of `behind`.
     pub age_ticks: u64,
 }
 
@@ -53,25 +56,26 @@ pub(in crate::raft) struct Tree {
     learners: BTreeMap<NodeId, Learner>,
     now_tick: u64,
     decisions: u64,
-    /// The commit index at the last plan. A member that still lacks it lags, and is no source.
+    /// The commit index at the last planning round. A member that has not reached it is lagging and cannot be a source.
     planned_commit: Index,
 }
 
 #[derive(Debug, Default)]
 struct Learner {
     feed: Feed,
-    /// The number of the decision for `feed`, and when the learner was last sent it.
+    /// The number of the assignment that set `feed`. `asked_tick` is when the leader last sent it.
     number: u64,
     asked_tick: u64,
-    /// The leader's commit index then, and the one before.
+    /// The leader's commit index at `asked_tick`. `earlier_commit` is its previous value.
     asked_commit: Index,
     earlier_commit: Index,
-    /// Its last answer: how far behind it was, and at which tick.
+    /// The learner's last report: how many entries it was behind, and at which tick.
     reported: Option<(u64, u64)>,
-    /// It is offered no source before this.
+    /// The learner is not offered a source before this tick.
     held_until_tick: u64,
     failures: u32,
-    /// Sources that have failed it, and until when that counts. Pauses between failures keep it short.
+    /// Sources that failed this learner, and the tick until which each is excluded. The pause after each failure keeps
+    /// this map small.
     shunned: BTreeMap<NodeId, u64>,
 }
 
@@ -97,13 +101,13 @@ impl Feed {
 enum Cause {
     /// The learner and its source do not work together.
     Failed,
-    /// The learner may be gone.
+    /// The learner may be offline.
     Silent,
     Moved,
     Promotion,
 }
 
-/// A member that can be a source. The least is the best.
+/// A candidate source and its position in the tree. The best candidate sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     depth: usize,
@@ -118,7 +122,7 @@ impl Tree {
 
     pub(in crate::raft) fn set_learners(&mut self, ids: &BTreeSet<NodeId>, election_ticks: u32) {
         self.learners.retain(|id, _| ids.contains(id));
-        // Boards that found a cluster are voters by then.
+        // Wait until the founding boards of a new cluster have become voters.
         let held_until_tick = self.now_tick + 2 * u64::from(election_ticks);
         for id in ids {
             self.learners.entry(*id).or_insert_with(|| Learner { held_until_tick, ..Learner::default() });
@@ -129,7 +133,7 @@ impl Tree {
         self.learners.iter().filter(|(_, learner)| is_meant(learner)).map(|(id, _)| *id).collect()
     }
 
-    /// The learners of each source, also those that it does not feed yet.
+    /// The learners assigned to each source, including those that it has not delivered to yet.
     fn subscribers(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
         let mut all = BTreeMap::<NodeId, Vec<NodeId>>::new();
         for (id, source) in
@@ -151,7 +155,7 @@ impl Node {
         self.leading().map_or_else(Vec::new, |leader| leader.tree.those(is_meant))
     }
 
-    /// Leader: all other members.
+    /// Leader: returns the replication status of all other members.
     pub fn positions(&self) -> Vec<Position> {
         let Some(Leader { peers, tree, .. }) = self.leading() else { return Vec::new() };
         let position = |id| {
@@ -168,7 +172,7 @@ impl Node {
         self.members.latest().members().filter(|id| *id != self.options.id).map(position).collect()
     }
 
-    /// Sends a learner the decision about it, a new one if `feed` is given.
+    /// Sends a learner its assignment. If `feed` is given, makes a new assignment first.
     fn assign(&mut self, id: NodeId, feed: Option<Feed>) {
         let State::Leader(leader) = &mut self.state else { return };
         let tree = &mut leader.tree;
@@ -180,7 +184,7 @@ impl Node {
         learner.earlier_commit = std::mem::replace(&mut learner.asked_commit, self.log.commit());
         learner.asked_tick = tree.now_tick;
         let message = Relay::Assign { number: learner.number, source: learner.feed.source() };
-        // It may have come back with an older build.
+        // The learner may have restarted with an older version.
         if self.knows_relay(id) {
             self.relay(id, message);
         }
@@ -196,7 +200,8 @@ impl Node {
         let Some(source) = learner.feed.source() else { return };
         if cause == Cause::Failed {
             learner.failures = (learner.failures + 1).min(DOUBLINGS_MAX);
-            // After a source has delivered, the cause may be any member's hiccup. If it lasts, the next offer fails.
+            // If the source had delivered before, the cause may be a brief problem on any member. If the problem
+            // lasts, the next offer fails.
             let shunned_ticks = match learner.feed {
                 Feed::Offered(_) => SHUNNED_CHECKS * u64::from(self.options.relay_check_ticks),
                 _ => 2 * timeouts * u64::from(election_ticks),
@@ -211,13 +216,14 @@ impl Node {
         self.assign(id, Some(Feed::Direct));
     }
 
-    /// Leader: a voter must have acknowledged entries to the leader itself. False: it has not had the time yet.
+    /// Leader: takes a learner back from its source, because it must acknowledge entries directly to the leader before
+    /// it can become a voter. Returns false if it has not had time to do so yet.
     pub(in crate::raft) fn prepare_promotion(&mut self, id: NodeId) -> bool {
         self.take_back(id, Cause::Promotion);
         self.keeps_up(id) || !self.has_just_returned(id)
     }
 
-    /// The leader is still finding out where its log ends.
+    /// Returns whether the learner was taken back so recently that the leader may still be probing its log.
     fn has_just_returned(&self, id: NodeId) -> bool {
         let Some(Leader { tree, .. }) = self.leading() else { return false };
         let is_recent =
@@ -234,7 +240,7 @@ impl Node {
         }
     }
 
-    /// A new connection may be that of a new process, which knows no source.
+    /// Handles a peer's handshake. The peer may have restarted and forgotten its source, so the leader takes it back.
     pub(super) fn tree_greeted(&mut self, by: NodeId) {
         self.take_back(by, Cause::Moved);
         if let State::Leader(leader) = &mut self.state {
@@ -269,7 +275,7 @@ impl Node {
             }
         };
         learner.reported = Some((learner.asked_commit.0.saturating_sub(commit.0), leader.tree.now_tick));
-        // A transfer that has begun since the offer needs the leader, too.
+        // The leader also keeps a learner whose store transfer began after the offer.
         let is_in_transfer = leader.peers.get(&id).is_some_and(|peer| peer.stage == Stage::CatchUp);
         if !is_fed || is_in_transfer || commit < learner.earlier_commit {
             return self.take_back(id, Cause::Failed);
@@ -303,7 +309,7 @@ impl Node {
         }
     }
 
-    /// The peers that the leader feeds itself, and that may be or get a source.
+    /// The healthy, up-to-date peers that the leader feeds directly. They can be a source or be assigned one.
     fn steady_peers(&self, due: Index) -> BTreeSet<NodeId> {
         let is_steady = |(id, peer): &(&NodeId, &Progress)| {
             let is_heard = peer.silent_ticks.is_some_and(|ticks| ticks <= self.options.election_ticks);
@@ -322,7 +328,7 @@ impl Node {
             .collect()
     }
 
-    /// Asks learners for their positions, and takes back those that do not answer or whose source is of no use.
+    /// Asks learners for their positions. Takes back those that do not respond or whose source is no longer usable.
     fn check_learners(&mut self, now_tick: u64, steady: &BTreeSet<NodeId>) {
         let is_of_use = |id| {
             steady.contains(&id)
@@ -354,8 +360,8 @@ impl Node {
         }
     }
 
-    /// The members that can be sources, the shallowest first. They hang from the roots by working subscriptions, so a learner that the
-    /// leader feeds is never offered one of its own subscribers.
+    /// The members that can be sources, shallowest first. Each is connected to a root by working subscriptions, so a
+    /// learner that the leader feeds is never offered one of its own subscribers.
     fn places(&self, tree: &Tree, steady: &BTreeSet<NodeId>) -> Vec<Place> {
         let subscribers = tree.subscribers();
         let place = |id: &NodeId, depth| Place {
@@ -384,7 +390,8 @@ impl Node {
         places
     }
 
-    /// The learners that get a source now. If there are none: one that is taken back, because a place nearer to the leader is free.
+    /// Returns the learners to assign now, each with its source. If there are none, it may instead return the deepest
+    /// learner with `None`, to take it back because a slot closer to the leader is free.
     fn plan(&self, steady: &BTreeSet<NodeId>) -> Vec<(NodeId, Option<NodeId>)> {
         let Some(Leader { tree, .. }) = self.leading() else { return Vec::new() };
         let mut places = self.places(tree, steady);
@@ -407,7 +414,7 @@ impl Node {
                 steps.push((id, Some(places[at].id)));
             }
         }
-        // A learner that has just returned may be about to take that place.
+        // A learner that was just taken back may be about to fill the free slot.
         let is_calm = steps.is_empty() && !tree.learners.keys().any(|id| self.has_just_returned(*id));
         if let Some(deepest) = places.last().filter(|deepest| is_calm && deepest.depth > 1)
             && best(&places, deepest.id).is_some_and(|at| places[at].depth + 1 < deepest.depth)
