@@ -1,8 +1,8 @@
-//! The lower layers of Solder: log, store, Raft, and what they need. The package `solderd` exports them again, as `solder::raft`,
-//! `solder::store` and so on.
+//! The lower layers of Solder: the WAL, the store, Raft, and their dependencies. The `solderd` package re-exports them
+//! as `solder::raft`, `solder::store` and so on.
 //!
-//! They are a package of their own for two reasons: the compiler keeps them below everything else, and tests that compute much get
-//! them optimized without waiting for all other code to be optimized, too.
+//! They are a separate package for two reasons. The compiler ensures that they do not depend on higher layers. And
+//! CPU-heavy tests can build them with optimizations without waiting for all other code to be optimized too.
 
 pub mod autopilot;
 pub mod device;

@@ -1,24 +1,24 @@
-//! Autopilot: decides which members vote. The leader asks it regularly and proposes the change that it advises.
+//! Autopilot decides which members are voters. The leader runs it regularly and proposes the change that it advises.
 //!
 //! ```text
 //!   what the leader sees --Sighting--> Autopilot --Member--> plan --Step--> one change of the members, or none
 //!   of each member                     adds for how long     '---- why --> a sentence about each, for users
 //! ```
 //!
-//! - An odd number of boards votes. One voter more does not help until there are two more, since a majority of 2 is 2, and of 4
-//!   is 3. So two learners are promoted, one after the other, once both are fit for it. An even number stays only while there is
-//!   no choice.
-//! - A voter that was unreachable for long is demoted first, then a learner is promoted: with one voter less the majority is
-//!   smaller, so a promotion that turns out badly does no harm.
-//! - No change is advised that a majority of the voters could not commit, or after which the reachable voters would be no
-//!   majority.
-//! - A learner gets the CA key before it votes. Otherwise the loss of the members that hold it could end joining for ever.
-//! - A voter that only the leader can reach is of no use when that leader fails. So a learner is tested before it votes: can it
-//!   reach the voters, and the learner that is to vote with it? One that cannot stays a learner.
-//! - Members do not change roles to and fro. A board must be fit for a while before it votes, and a demoted one that returns is a
-//!   learner like any other. Where the number is right and all voters are reachable, nothing changes.
+//! - The number of voters should be odd. One extra voter tolerates no more failures: a quorum of 2 is 2, and of 4 is 3.
+//!   So learners are promoted in pairs, one after the other, once both are eligible (*fit*). The number stays even only
+//!   while there is no alternative.
+//! - To replace a voter that has been unreachable for long, autopilot first demotes it and then promotes a learner. The
+//!   demotion shrinks the quorum, so a promotion that goes wrong does no harm.
+//! - A change is advised only if a quorum is reachable both before and after it.
+//! - A learner gets the CA key before it is promoted. Otherwise losing the members that hold the key could prevent new
+//!   boards from ever joining.
+//! - A voter that only the leader can reach is useless when that leader fails. So a learner must first show that it can
+//!   reach the voters and the other learner of its pair. If it cannot, it stays a learner.
+//! - Roles do not flap. A board must be healthy for a while before it is promoted, and a demoted board that returns is
+//!   an ordinary learner. If the number of voters is right and all are reachable, nothing changes.
 //!
-//! Not here: I/O, clocks, threads, Raft. The caller passes the time.
+//! This module does no I/O and does not call Raft. The caller passes in the time.
 
 mod plan;
 mod sentence;
@@ -35,25 +35,25 @@ pub use self::{
     watch::Autopilot,
 };
 
-/// How long a learner must be reachable and caught up, without a break, before it may vote. A voter that comes and goes would
-/// cost the cluster its majority each time it goes.
+/// How long a learner must be continuously reachable and caught up before it may be promoted. A flapping voter could
+/// cost the cluster its quorum each time it goes offline.
 pub const STEADY: Duration = Duration::from_secs(5);
 
 /// The cluster's settings, and what follows from them.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// The largest number of voters. Of an even number, one less is used.
+    /// The largest number of voters. An even number is rounded down.
     pub voters_max: usize,
     /// A voter that is unreachable for this long is replaced.
     pub replace_after: Duration,
     /// `STEADY`, or zero while a cluster is being formed, which no client uses yet.
     pub steady: Duration,
-    /// For this long a member that has died may still count as reachable.
+    /// How long a member that has died may still appear reachable.
     pub blind: Duration,
     pub bugs: Bugs,
 }
 
-/// What the leader sees of one member at one moment.
+/// The leader's observation of one member at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sighting {
     pub id: NodeId,
@@ -68,13 +68,14 @@ pub struct Sighting {
     pub is_caught_up: bool,
     /// The member has the CA key, which voters need to admit boards, or there is no member that could give it one.
     pub has_key: bool,
-    /// The member has tried to reach the voters and the other learners of `Advice::tried`, or its version cannot report that.
+    /// The member has tested its connections to the voters and to the other learners in `Advice::tried`, or its version
+    /// cannot report that.
     pub is_tried: bool,
     /// Reachable members to which this one has no connection, according to either of the two.
     pub cut_from: Vec<NodeId>,
 }
 
-/// One change of the members.
+/// One membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Promote(NodeId),
@@ -97,13 +98,13 @@ impl Step {
 pub struct Advice {
     /// The change, with its reason.
     pub step: Option<(Step, String)>,
-    /// In the order of their ids.
+    /// The reason for each member's role, ordered by member ID.
     pub whys: Vec<(NodeId, String)>,
-    /// Members that may vote soon and need the CA key before. The most urgent comes first.
+    /// Members that may be promoted soon and first need the CA key. The most urgent comes first.
     pub keyless: Vec<NodeId>,
-    /// Learners that may vote soon, and must test before whether they reach the voters and each other.
+    /// Learners that may be promoted soon and must first test their connections to the voters and to each other.
     pub tried: Vec<NodeId>,
-    /// Members that report the same hardware but are different boards. Their hardware marks are to be cleared.
+    /// Members that report the same hardware ID but are different boards. The caller should clear their hardware IDs.
     pub distinct: Vec<NodeId>,
 }
 
@@ -123,7 +124,7 @@ struct Member {
     steady_for: Option<Duration>,
     /// How long it has had its role, voter or learner, as far as this leader has seen.
     role_for: Duration,
-    /// The board has lost its data and come back as this member.
+    /// Set if this member's board lost its data and rejoined. Holds the new member's ID.
     back_as: Option<NodeId>,
 }
 

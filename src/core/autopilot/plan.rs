@@ -1,12 +1,12 @@
-//! Decides on the next change: one, or none.
+//! Chooses the next membership change, if any.
 
 use std::{cmp::Reverse, time::Duration};
 
 use super::{Member, Settings, Step, odd, sentence};
 use crate::types::{Bug, NodeId};
 
-/// How many learners are tested at a time. Each connects to the voters and to the other tested learners: even in a cluster of a
-/// hundred boards, only a few have connections to spare.
+/// How many learners test their connections at a time. Each connects to the voters and to the other tested learners, so
+/// the limit keeps these extra connections few, even in a cluster of a hundred boards.
 const TRIED_MAX: usize = 6;
 
 /// The members as the leader sees them now.
@@ -28,7 +28,7 @@ impl<'a> Plan<'a> {
         self.members.iter().filter(|member| !member.is_voter)
     }
 
-    /// The largest number of voters: odd.
+    /// The largest number of voters, rounded down to an odd number.
     pub(super) fn voters_max(&self) -> usize {
         odd(self.settings.voters_max)
     }
@@ -38,7 +38,7 @@ impl<'a> Plan<'a> {
         member.unreached_for.is_some_and(|time| time >= self.settings.replace_after)
     }
 
-    /// The learner could vote from now on.
+    /// Returns whether the member is a learner that is eligible for promotion.
     pub(super) fn is_fit(&self, member: &Member) -> bool {
         let is_steady = member.steady_for.is_some_and(|time| time >= self.settings.steady);
         !member.is_voter && !member.is_replica && is_steady
@@ -74,8 +74,8 @@ impl<'a> Plan<'a> {
         self.wants_voters() && self.preferred().iter().take(TRIED_MAX).any(|member| !member.is_tried)
     }
 
-    /// The learners to promote next: one if that makes the number odd or replaces a dead voter, else two. With them the voters
-    /// can go on if this leader fails. Empty if none are wanted, or no such learners exist.
+    /// The learners to promote next: one if that makes the number odd or replaces a dead voter, otherwise two. The
+    /// resulting voters must be able to survive the loss of this leader. Empty if no voters are needed or none qualify.
     fn next_voters(&self) -> Vec<&'a Member> {
         if !self.wants_voters() {
             return Vec::new();
@@ -87,7 +87,7 @@ impl<'a> Plan<'a> {
         if voters.len().is_multiple_of(2) {
             return tried.iter().find(|one| outlives(&[one])).map(|one| vec![*one]).unwrap_or_default();
         }
-        // Few learners are tested at a time, but members that cannot report tests all count as tested: then the first few are
+        // Members that cannot report a test all count as tested, so this list can be long. The first few pairs are
         // enough.
         let pairs = tried.iter().enumerate().flat_map(|(place, one)| {
             tried[place + 1..].iter().take(TRIED_MAX).map(|other| vec![*one, *other])
@@ -95,14 +95,14 @@ impl<'a> Plan<'a> {
         pairs.take(TRIED_MAX * TRIED_MAX).find(|pair| outlives(pair)).unwrap_or_default()
     }
 
-    /// Tells whether these voters could go on without this leader: then one of the others must reach a majority by itself.
+    /// Returns whether these voters could elect a new leader if this one fails. One of them must reach a quorum.
     pub(super) fn outlives_leader(&self, voters: &[&Member]) -> bool {
         let others: Vec<&&Member> = voters.iter().filter(|voter| voter.id != self.me).collect();
         let reached = |one: &Member| others.iter().filter(|other| !one.cut_from.contains(&other.id)).count();
         others.iter().any(|one| reached(one) > voters.len() / 2)
     }
 
-    /// The learner could vote, but would be of no use without this leader.
+    /// Returns whether the learner is eligible, but reaches too few members to be useful if this leader fails.
     pub(super) fn is_apart(&self, member: &Member) -> bool {
         let is_next = || self.next_voters().iter().any(|next| next.id == member.id);
         self.is_fit(member) && member.is_tried && !member.cut_from.is_empty() && !is_next()
@@ -168,8 +168,8 @@ impl<'a> Plan<'a> {
         reached > voters / 2 && self.keeps_working_majority(step)
     }
 
-    /// A voter whose link works in one direction only counts as reachable, but acknowledges nothing. So a reachable voter is demoted
-    /// only if a majority of the remaining voters has caught up.
+    /// Allows the demotion of a reachable voter only if a majority of the remaining voters has caught up. A voter whose
+    /// link works in only one direction counts as reachable, but acknowledges nothing.
     fn keeps_working_majority(&self, step: Step) -> bool {
         let Step::Demote(id) = step else { return true };
         let remaining = || self.voters().filter(|voter| voter.id != id);
@@ -191,7 +191,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// One voter more makes the number odd, or one less. A learner that is not fit at the moment gets time to become so.
+    /// The step for an even number of voters: promote a learner, or else demote a voter. The demotion waits, to give a
+    /// learner time to become eligible.
     fn of_even(&self, voters: usize) -> Option<Step> {
         let next = self.next_voters();
         if self.wanted() > voters && (!next.is_empty() || self.is_trying()) {
@@ -222,8 +223,8 @@ impl<'a> Plan<'a> {
         self.dead().max_by_key(|member| (member.unreached_for, member.id)).map(|member| member.id)
     }
 
-    /// The voter that is missed least, never this one: the one that has been unreachable for longest, else one that is behind, else the
-    /// newest. A voter whose link works in one direction only is heard from, but never catches up.
+    /// The best voter to demote, never this one. It prefers the voter that has been unreachable for longest, then one
+    /// that is behind, then the newest. A voter with a one-way link appears reachable but never catches up.
     fn least(&self) -> Option<NodeId> {
         let others = self.voters().filter(|voter| voter.id != self.me);
         others

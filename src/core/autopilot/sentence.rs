@@ -45,8 +45,8 @@ pub enum Contact {
 }
 
 impl Contact {
-    /// Followers receive only the sentences of `of_member` and `awaited`, so their beginnings are part of the protocol: nothing else
-    /// reads them.
+    /// Parses a sentence from `of_member` or `awaited`. Followers receive only these sentences, so their prefixes are
+    /// part of the protocol. No other code parses them.
     pub fn told_in(why: &str) -> Contact {
         match state_of(why) {
             state if state.starts_with(NOT_REACHED) => Contact::Lost,
@@ -56,7 +56,7 @@ impl Contact {
     }
 }
 
-/// What is said instead of `NOT_REACHED` while the leader is new.
+/// Rewrites a `NOT_REACHED` sentence for a leader that was only just elected.
 pub fn awaited(why: &str) -> String {
     let role = why.strip_suffix(state_of(why)).unwrap_or_default();
     format!("{role}{NO_ANSWER_YET}: the leader was just elected")

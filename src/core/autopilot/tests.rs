@@ -1,4 +1,4 @@
-//! Tests of clusters at rest and in change, and of the rules that hold for any cluster.
+//! Scenario tests of autopilot's decisions, and a random test of the rules that hold for any cluster.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,8 +17,8 @@ fn settings(voters_max: usize) -> Settings {
     }
 }
 
-/// Parses a cluster: `1 2 -3 | 4 5~ 6r -7` lists voters, then learners. `-`: unreachable, `~`: catching up, `r`: a replica. `=b`
-/// behind a member names its board, and `k` says that it has no CA key.
+/// Parses a cluster: `1 2 -3 | 4 5~ 6r -7` lists voters, then learners. `-`: unreachable, `~`: catching up, `r`: a
+/// replica, `k`: has no CA key. `=b` after a member gives its hardware ID.
 fn cluster(text: &str) -> Vec<Sighting> {
     let (voters, learners) = text.split_once('|').unwrap_or((text, ""));
     let voters = voters.split_whitespace().map(|word| sighting(word, true));
@@ -62,7 +62,7 @@ impl World {
         self.autopilot.look(self.now, &self.settings, NodeId(1), &self.members)
     }
 
-    /// Asks once a second. Returns the first change, and when it came.
+    /// Runs autopilot once a second. Returns the first change, and when it came.
     fn first(&mut self, within: Duration) -> Option<(Step, Duration)> {
         let begun = self.now;
         while self.now <= begun + within {
@@ -178,7 +178,7 @@ fn a_dead_voter_stays_without_a_replacement() {
     tells(3, "1 2 -3", "");
     tells(3, "1 2 -3 | 4~ -5 6r", "");
     tells(5, "1 2 3 4 -5", "");
-    // No majority could commit it.
+    // There is no quorum to commit a change.
     tells(3, "1 -2 -3 | 4 5", "");
     tells(5, "1 2 -3 -4 -5 | 6 7 8", "");
 }
@@ -257,7 +257,8 @@ fn an_even_number_of_voters_ends() {
 
 #[test]
 fn a_board_that_came_back_without_its_data() {
-    // A member that was there at this leader's first look may be another board with an equal mark, so it takes the full time.
+    // A member that was already present when this leader started may be another board with the same hardware ID, so
+    // the leader waits for the full `replace_after`.
     tells(3, "1 2 -3=b | 4=b", "x3@600 +4@600");
     tells(3, "1 2 3 | -4=b 5=b", "x4@600");
     tells(3, "1 2 -3=b | 4~=b", "");
@@ -280,7 +281,7 @@ fn boards_with_equal_marks() {
     assert_eq!(world.look().distinct, [NodeId(4), NodeId(5)], "what their rows say is to count no more");
     world.members[4].is_reached = false;
     assert_eq!(world.story(60 * MINUTE), "", "this leader knows");
-    // The next leaders see rows without a mark.
+    // Later leaders see member rows without a hardware ID.
     world.autopilot.begin_reign();
     world.members[3].board = Bytes::default();
     world.members[4].board = Bytes::default();
@@ -300,7 +301,7 @@ fn a_board_that_returns_quickly_is_one_board() {
     assert_eq!(world.story(MINUTE), "x3@10 +4@10");
 }
 
-/// A leader that lost its data: no message tells the next leader which of the two members was there first.
+/// The old leader lost its data. No message tells the next leader which of the two members joined first.
 #[test]
 fn a_new_leader_remembers_which_member_was_first() {
     let story = |before: [&str; 2]| {
@@ -380,7 +381,7 @@ fn changes_are_explained() {
     }
 }
 
-/// Boards of any kind come, go and return, and each change that autopilot advises is made.
+/// Members go offline and return at random, and every change that autopilot advises is made.
 #[test]
 fn any_cluster_keeps_its_majority_and_comes_to_rest() {
     arbtest::arbtest(|source| {
@@ -457,7 +458,8 @@ fn rests(world: &mut World) {
     assert!(is_one_gone || fit < 2 || voters + 2 > world.settings.voters_max, "{:?}", world.members);
 }
 
-/// Learners are promoted in twos, and only once both have the CA key. One that has it goes before one that was there first.
+/// Learners are promoted in pairs, and only once both have the CA key. A learner with the key is preferred to one that
+/// joined earlier.
 #[test]
 fn learners_without_the_ca_key_do_not_vote() {
     let keyless = |text: &str, minutes: u32| {

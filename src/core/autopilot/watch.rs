@@ -1,29 +1,31 @@
-//! Remembers since when each member has been there, and since when it has been in its state, as far as this board has seen.
+//! Tracks when each member was first seen and how long it has been in its current state, as observed by this board.
 //!
-//! - Every member, not only the leader, remembers the order in which members joined and when each was last reachable. A board
-//!   that comes back without its data may have been the leader, and the next leader must know that it was there before.
-//! - Only the leader measures how long a member is unreachable or fit, and a new leader starts from zero. That errs on the side
-//!   of changing nothing.
+//! - Every member, not only the leader, remembers the order in which members joined and when each was last reachable. A
+//!   board that rejoins without its data may have been the leader, and the next leader must know which of its two
+//!   members came first.
+//! - Only the leader measures how long a member is unreachable or eligible, and a new leader starts from zero. That
+//!   errs on the side of changing nothing.
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
 use super::{Advice, Member, STEADY, Settings, Sighting, plan::Plan, sentence};
 use crate::types::NodeId;
 
-/// Lives as long as the process.
+/// Autopilot's observations. One instance lives as long as the process.
 #[derive(Clone, Debug, Default)]
 pub struct Autopilot {
     known: BTreeMap<NodeId, Known>,
     reign: Reign,
 }
 
+/// When this board first saw a member and last reached it. This is kept across terms.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     first_seen: Duration,
     last_reached: Option<Duration>,
 }
 
-/// What one leader has seen in one term.
+/// What this board has observed as the leader of the current term.
 #[derive(Clone, Debug, Default)]
 struct Reign {
     seen: BTreeMap<NodeId, Seen>,
@@ -36,16 +38,16 @@ struct Seen {
     role_since: Duration,
     unreached_since: Option<Duration>,
     steady_since: Option<Duration>,
-    /// Since when another member on the same hardware has been reachable as well. A member that has died counts as reachable for
-    /// a moment, and its board may come back within it.
+    /// Since when another member with the same hardware ID has also been reachable. A brief overlap proves nothing: a
+    /// dead member appears reachable for a moment, and its board may rejoin in that time.
     beside_since: Option<Duration>,
-    /// Both were reachable for longer than that moment, so they are two boards, whatever they report.
+    /// The overlap lasted longer than `moment`, so the two members are different boards.
     is_distinct: bool,
 }
 
 impl Autopilot {
-    /// Notes the members, and which of them this board reaches. Every member calls it; on the leader `look` does. `now` may count
-    /// from any moment, but never goes back.
+    /// Records the current members, and which of them this board can reach. Every member calls this. On the leader,
+    /// `look` does. `now` is a monotonic time with any origin.
     pub fn notice(&mut self, now: Duration, members: impl IntoIterator<Item = (NodeId, bool)>) {
         let before = mem::take(&mut self.known);
         let known = members.into_iter().map(|(id, is_reached)| {
@@ -56,12 +58,13 @@ impl Autopilot {
         self.known = known.collect();
     }
 
-    /// Call this when this board starts or stops to lead, and at each new term.
+    /// Resets the leader's observations. Call it when this board gains or loses leadership, and at each new term.
     pub fn begin_reign(&mut self) {
         self.reign = Reign::default();
     }
 
-    /// `members` are all of them, in the order of their ids, including the leader `me`.
+    /// Records the leader's observations and returns the advice. `members` must list all members in ID order, including
+    /// the leader `me`.
     pub fn look(&mut self, now: Duration, settings: &Settings, me: NodeId, members: &[Sighting]) -> Advice {
         self.notice(now, members.iter().map(|member| (member.id, member.is_reached)));
         self.reign.see_all(now, settings, members);
@@ -95,8 +98,8 @@ impl Autopilot {
         let is_in = |twin: &&Sighting| steady_for(twin.id).is_some_and(|time| time >= settings.steady);
         let unreached_for = time(seen.unreached_since).filter(|_| !seen.is_distinct);
         let is_gone = |twin: &&Sighting| {
-            // Two boards may have equal marks. A member that joined when this one went is the same board; one that was there
-            // before may be another.
+            // Two boards may have the same hardware ID. A member that joined after this one went offline is the
+            // same board. A member that was already there may be a different board.
             let came_after = self.came_after(twin.id, sighting.id, moment(settings));
             let patience = if came_after { STEADY } else { settings.replace_after };
             unreached_for.is_some_and(|time| time >= patience.max(settings.steady))
@@ -116,7 +119,7 @@ impl Autopilot {
         }
     }
 
-    /// Tells whether the member `id` joined after `gone` had, and only once that was unreachable.
+    /// Returns whether member `id` joined later than `gone`, and only after `gone` became unreachable.
     fn came_after(&self, id: NodeId, gone: NodeId, moment: Duration) -> bool {
         let (Some(come), Some(gone)) = (self.known.get(&id), self.known.get(&gone)) else { return false };
         let since_it_went = gone.last_reached.is_none_or(|last| come.first_seen + moment >= last);
@@ -155,7 +158,7 @@ impl Reign {
     }
 }
 
-/// Members that are reachable together for longer than this cannot be one board, before and after it lost its data.
+/// Two members that are both reachable for longer than this cannot be one board before and after it lost its data.
 fn moment(settings: &Settings) -> Duration {
     settings.blind + STEADY
 }

@@ -18,8 +18,8 @@ fn is_quote(char: char) -> bool {
     "\"'`´“”„‟«»‘’‚‛‹›′″＂＇".contains(char)
 }
 
-/// Is this a blank or invisible character, such as a byte-order mark, zero-width space or direction mark? The joiners U+200C and
-/// U+200D are none: words and emoji contain them.
+/// Returns whether this is whitespace or an invisible character, such as a byte-order mark, zero-width space or
+/// direction mark. The joiners U+200C and U+200D do not count, because words and emoji contain them.
 fn is_blank(char: char) -> bool {
     let is_invisible =
         matches!(char, '\u{ad}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}')
@@ -34,15 +34,15 @@ pub fn typographic_flag(word: &str) -> Option<&str> {
     (!dashes.is_ascii() && flag.starts_with(|first: char| first.is_ascii_alphabetic())).then_some(flag)
 }
 
-/// The text without surrounding blanks, and without quotation marks if there is one at each end.
+/// Strips surrounding whitespace, and quotation marks if there is one at each end.
 pub fn bare(text: &str) -> &str {
     let text = text.trim_matches(is_blank);
     let inner = text.strip_prefix(is_quote).and_then(|text| text.strip_suffix(is_quote));
     inner.map_or(text, bare)
 }
 
-/// A URL without the characters that mail, chat programs and terminals add: line breaks, blanks, quotation marks, angle
-/// brackets, a full stop, and `%23` for `#`.
+/// Cleans up a URL that was pasted from mail, a chat program or a terminal. Removes line breaks, whitespace, quotation
+/// marks, angle brackets and a final full stop, and decodes escapes such as `%23` for `#`.
 pub fn plain_url(text: &str) -> String {
     let is_foreign =
         |char: char| is_blank(char) || is_quote(char) || char.is_control() || "<>\\".contains(char);
@@ -60,13 +60,13 @@ pub fn items(list: &str) -> impl Iterator<Item = &str> {
         .filter(|item| !item.is_empty())
 }
 
-/// The items of a list of URLs or hosts, separated by commas, semicolons, blanks or line ends.
+/// Splits a list of URLs or hosts at commas, semicolons, spaces and line breaks.
 pub fn words(list: &str) -> impl Iterator<Item = &str> {
     list.split(|char| ",;".contains(char) || is_blank(char)).flat_map(items)
 }
 
-/// Replaces typographic quotation marks: `put k “a b”` becomes `put k "a b"`. Only marks around a word are replaced, and none
-/// within `"..."` and `'...'`. Blanks between words become plain ones.
+/// Replaces typographic quotation marks: `put k “a b”` becomes `put k "a b"`. Only marks around a word are replaced,
+/// and none inside `"..."` or `'...'`. Special whitespace between words becomes a plain space.
 pub fn straight_quotes(line: &str) -> Cow<'_, str> {
     if line.is_ascii() {
         return Cow::Borrowed(line);
@@ -167,7 +167,7 @@ mod tests {
             ("put k “a b\"", "put k \"a b\""),
             ("put\u{a0}k v", "put k v"),
             ("put k 👨\u{200d}🎨", "put k 👨\u{200d}🎨"),
-            // What stands inside of quotes or words stays.
+            // Text inside quotes or words is unchanged.
             ("put k \"“a”\u{a0}b\"", "put k \"“a”\u{a0}b\""),
             ("put k '“a” b'", "put k '“a” b'"),
             ("put k it’s", "put k it’s"),

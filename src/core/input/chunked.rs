@@ -1,4 +1,4 @@
-//! Decodes a chunked body (RFC 9112 section 7.1), piece by piece. Pure.
+//! An incremental decoder for chunked HTTP bodies (RFC 9112 section 7.1). It does no I/O.
 //!
 //! ```text
 //!   4;name=value\r\n      size in hex, extensions (ignored)
@@ -13,10 +13,10 @@
 
 use std::ops::Range;
 
-/// Hex digits of a size: far more than any body has, far from overflow.
+/// The most hex digits in a chunk size. This is far more than any body needs, and cannot overflow.
 const SIZE_DIGITS_MAX: u8 = 15;
 
-/// Extensions and trailers of a whole body.
+/// The most bytes of extensions and trailers in a whole body.
 const IGNORED_BYTES_MAX: u32 = 16 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Default for Chunked {
 }
 
 impl Chunked {
-    /// Decodes the input up to the end of the first data in it, of the body, or of the input.
+    /// Decodes until the end of the first run of data, the end of the body, or the end of the input.
     pub fn decode(&mut self, input: &[u8]) -> Result<Piece, BadChunk> {
         let mut at = 0;
         while self.state != State::Ended {
@@ -84,12 +84,12 @@ impl Chunked {
         Ok(Piece { consumed: at, data: at..at, ended: self.state == State::Ended })
     }
 
-    /// The number of data bytes that follow now. They may be read past the decoder, with [`Chunked::take`].
+    /// The number of data bytes that come next. The caller may read them directly and report it with [`Chunked::take`].
     pub fn data_ahead(&self) -> u64 {
         if self.state == State::Data { self.left } else { 0 }
     }
 
-    /// Tells the decoder that this many bytes of data were read past it.
+    /// Tells the decoder that the caller has read this many data bytes directly.
     pub fn take(&mut self, bytes: u64) {
         assert!(self.state == State::Data && bytes <= self.left, "took {bytes} bytes of data: {self:?}");
         self.left -= bytes;

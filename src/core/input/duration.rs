@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::bare;
 
-/// The unit of a number without one, which differs between settings.
+/// Default units for a number without a unit. Each setting chooses its own.
 pub const MILLISECOND: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
 pub const HOUR: Duration = Duration::from_secs(3600);
@@ -23,8 +23,8 @@ const NANOS: [(&[&str], u64); 8] = [
 
 const RIGHT: &str = "write for example 500ms, 10s, 1h30m or 2 days";
 
-/// `unit` applies to a number without one. Errors: a sentence with the value and an example. The longest duration is Go's, 292
-/// years.
+/// Parses a duration. `unit` applies to a number without a unit. The error quotes the value and gives an example. As in
+/// Go, the longest duration is 292 years.
 pub fn duration(given: &str, unit: Duration) -> Result<Duration, String> {
     let text = bare(given);
     let wrong = |what: &str| format!("{text:?} {what}: {RIGHT}");
@@ -78,7 +78,7 @@ pub(super) fn scaled(number: &str, scale: u128) -> Option<u128> {
     Some(whole.saturating_mul(scale).saturating_add(part * scale / 10_u128.pow(digits.len() as u32)))
 }
 
-/// For leases and invitations, which count whole seconds: rounded up.
+/// Rounds up to whole seconds, for leases and invitations.
 pub fn whole_seconds(duration: Duration) -> i64 {
     let seconds = duration.as_secs().saturating_add(u64::from(duration.subsec_nanos() > 0));
     i64::try_from(seconds).unwrap_or(i64::MAX)

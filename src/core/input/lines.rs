@@ -1,5 +1,5 @@
-//! Reads text files as saved by editors on any system: with a byte-order mark, in UTF-16, with any line ends, without a last
-//! one.
+//! Reads text files as editors on any system save them: in UTF-8 or UTF-16, with or without a byte-order mark, with any
+//! line endings, and with or without a final newline.
 
 use std::io::{self, BufRead};
 
@@ -25,7 +25,7 @@ pub struct Lines<R> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
     pub text: String,
-    /// The input ended before the line did.
+    /// The input ended without a final line ending.
     pub is_cut: bool,
 }
 

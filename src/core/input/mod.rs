@@ -1,15 +1,15 @@
-//! Input as users type and save it: one function for each kind of value.
+//! Tolerant parsers for values that users type or save in files, with one function for each kind of value.
 //!
 //! ```text
 //!   a flag, a variable, a line of a file, an argument, a query --> bare() --> duration | bytes | whole | switch | path
 //!   a file, standard input --------------------------------------> Lines --> UTF-8 with "\n", whatever it was saved as
 //! ```
 //!
-//! - Letter case, blanks around a value, and quotation marks around it do not matter.
-//! - A value that can be read in two ways is refused with an example of a valid one. Nothing is guessed.
-//! - Errors are sentences that name the value. The caller adds where it stands.
+//! - Letter case, surrounding whitespace and surrounding quotation marks are ignored.
+//! - An ambiguous value is rejected, with an example of a valid one. Nothing is guessed.
+//! - An error is a sentence that quotes the value. The caller adds where the value came from.
 //!
-//! Not here: which settings there are, and their ranges.
+//! The settings and their ranges are defined elsewhere.
 
 mod bare;
 pub mod chunked;

@@ -1,4 +1,4 @@
-//! Numbers, sizes and switches.
+//! Parses integers, byte sizes and booleans.
 
 use std::ops::RangeInclusive;
 
@@ -13,7 +13,7 @@ const UNITS: [&[&str]; 5] = [
     &["t", "tb", "tib"],
 ];
 
-/// A whole number. Errors: what is wrong with it; the caller adds what the number is for.
+/// Parses an integer within `range`. The error says what is wrong, and the caller adds what the number is for.
 pub fn whole(given: &str, range: RangeInclusive<i64>) -> Result<i64, String> {
     let text = bare(given);
     let (least, most) = range.into_inner();
@@ -30,7 +30,7 @@ pub fn whole(given: &str, range: RangeInclusive<i64>) -> Result<i64, String> {
     }
 }
 
-/// The digits of an id as it is printed, or with `0x` before them.
+/// Returns the digits of a hexadecimal ID, without an optional `0x` prefix.
 pub fn hexadecimal(given: &str) -> &str {
     let text = bare(given);
     text.strip_prefix("0x").or(text.strip_prefix("0X")).unwrap_or(text)

@@ -12,7 +12,7 @@ pub fn home() -> Option<PathBuf> {
     env::home_dir().filter(|home| home.is_absolute())
 }
 
-/// A path with a leading `~` or `$HOME` replaced by `home`. A folder with the name `~` is `./~`.
+/// Replaces a leading `~` or `$HOME` with `home`. To name a directory that is called `~`, write `./~`.
 pub fn path(given: impl AsRef<OsStr>, home: Option<&Path>) -> Result<PathBuf, String> {
     let given = given.as_ref();
     let bytes = given.as_bytes();

@@ -37,7 +37,7 @@ impl Url {
         }
     }
 
-    /// A URL to listen on: without a host it stands for all addresses.
+    /// Parses a URL to listen on. An empty host means all addresses.
     pub fn parse_listen(text: &str) -> Result<Url, String> {
         let (scheme, rest) = text.split_once("://").unwrap_or_default();
         let is_tls = match scheme.to_ascii_lowercase().as_str() {
@@ -90,19 +90,20 @@ impl Url {
             || self.host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
     }
 
-    /// Where other machines can use https, if a member has published this URL: its addresses for HTTP take https, too.
+    /// The `host:port` at which other machines can use HTTPS, given a URL that a member has published. A member's HTTP
+    /// addresses accept HTTPS too. `None` for a loopback or invalid URL.
     pub fn https_host(url: &str) -> Option<String> {
         let url = Url::parse(url).ok().filter(|url| !url.is_loopback())?;
         Some(Url { is_tls: true, ..url }.to_string().trim_start_matches("https://").to_owned())
     }
 
-    /// It stands for all addresses, so that it can be listened on but not connected to.
+    /// Returns whether the host means all addresses. Such a URL can be listened on but not connected to.
     pub fn is_everywhere(&self) -> bool {
         self.host.is_empty() || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
 }
 
-/// An address within one network may name its interface: `fe80::1%eth0`.
+/// Returns whether the host is an IPv6 address. A link-local address may name its interface: `fe80::1%eth0`.
 fn is_ipv6(host: &str) -> bool {
     let (address, interface) = host.split_once('%').unwrap_or((host, ""));
     address.parse::<Ipv6Addr>().is_ok() && is_name(interface)

@@ -1,4 +1,4 @@
-//! The lessor: measures the time of leases while its member leads.
+//! The lessor tracks all leases, and runs their timers while this member is the leader.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,8 +6,8 @@ use crate::types::{Command, LeaseId, LeaseRemaining, Term};
 
 use super::{Change, Options, PACE, queue::Queue};
 
-/// For a very long lease, a hundredth of its time may be granted twice after a restart. So an idle board need not write every
-/// five minutes to record that a week has not passed.
+/// A very long lease is checkpointed only once per hundredth of its TTL, so it may gain that much at a restart. This
+/// saves an idle board from writing every five minutes for a lease that lasts a week.
 const LONGEST_SHARE: u32 = 100;
 
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub struct Lessor {
     leads: Option<Term>,
     /// The expiry times of leases. Those about to be revoked are not in it.
     expiring: Queue,
-    /// When the remaining times of long leases must be recorded.
+    /// When each long lease is due for its next checkpoint.
     recording: Queue,
     /// The start of the current `PACE`, and the revocations proposed since then.
     pace: (Duration, usize),
@@ -27,14 +27,14 @@ pub struct Lessor {
 #[derive(Default)]
 struct Lease {
     ttl_s: i64,
-    /// The recorded remaining time, from which the next leader would count. `None`: the full TTL.
+    /// The remaining time at the last checkpoint, from which the next leader would count. `None` means the full TTL.
     recorded_s: Option<i64>,
     /// When the lease expires, by this leader's measure.
     ends: Duration,
     /// Its entries in `expiring` and `recording`.
     expires: Option<Duration>,
     records: Option<Duration>,
-    /// The number of proposed records that are neither applied nor refused.
+    /// The number of proposed checkpoints that are neither applied nor rejected yet.
     records_under_way: u32,
 }
 
@@ -43,7 +43,8 @@ struct Lease {
 pub enum Renewal {
     /// Renewed for this many seconds.
     Renewed(i64),
-    /// The lease is renewed, for this many seconds, once this command is applied: less than the full TTL is recorded.
+    /// The lease is renewed for this many seconds once this command is applied. The command resets a checkpoint that is
+    /// below the full TTL.
     Record(i64, Command),
     /// The lease has expired, but that is final only once its revocation is applied. Wait until it is gone, or this member no
     /// longer leads.
@@ -79,7 +80,8 @@ impl Lessor {
         }
     }
 
-    /// This member leads and serves from now on. Proposals of earlier terms have been applied, or never will be.
+    /// Starts the timers when this member begins to serve as leader. By then, proposals of earlier terms have been
+    /// applied or never will be.
     pub fn promote(&mut self, term: Term, now: Duration) {
         self.demote();
         self.leads = Some(term);
@@ -90,7 +92,7 @@ impl Lessor {
         }
     }
 
-    /// This member no longer leads, so its measured times are void.
+    /// Discards all timers when this member stops being the leader.
     pub fn demote(&mut self) {
         self.leads = None;
         self.expiring.clear();
@@ -127,7 +129,7 @@ impl Lessor {
         self.recording.shift(id, lease.records, None);
     }
 
-    /// Leases that no longer exist are skipped.
+    /// Applies a checkpoint. Does nothing if the lease no longer exists.
     fn recorded(&mut self, id: LeaseId, remaining_s: i64, now: Duration) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         lease.recorded_s = Some(remaining_s).filter(|&left_s| left_s < lease.ttl_s);
@@ -146,7 +148,7 @@ impl Lessor {
         self.plan_record(id, now);
     }
 
-    /// Plans when to record a lease with much time left: the longer its TTL, the less often.
+    /// Schedules the next checkpoint, if the lease has enough time left. A very long TTL gets a longer interval.
     fn plan_record(&mut self, id: LeaseId, now: Duration) {
         let lease = self.leases.get_mut(&id).expect("a lease that is there");
         let interval = self.options.checkpoint_interval.max(seconds(lease.ttl_s) / LONGEST_SHARE);
@@ -211,7 +213,8 @@ impl Lessor {
         batches.map(|some| Command::LeaseCheckpoint { leases: some.to_vec(), only_in: Some(term) }).collect()
     }
 
-    /// A command from `due` or `keep_alive` was refused for certain. If it is still needed, it is due again at `again`.
+    /// Reports that a command from `due` or `keep_alive` was certainly rejected. If it is still needed, it is retried
+    /// at the time `again`.
     pub fn refused(&mut self, command: &Command, again: Duration) {
         if self.leads.is_none() {
             return;

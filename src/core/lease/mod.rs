@@ -1,4 +1,4 @@
-//! Leases: decides when each one expires, and what must be proposed because of that.
+//! Lease expiry: tracks when each lease expires, and which revocations and checkpoints the leader must propose.
 //!
 //! ```text
 //!   log --applied grants, revokes, checkpoints--> Lessor --due: revoke, checkpoint--> log
@@ -6,16 +6,17 @@
 //!   keep-alives: in memory only --------------------+
 //! ```
 //!
-//! Applied entries decide: a lease exists from its grant to its revocation, whatever the time. Only a leader measures time. When
-//! a lease has expired, it proposes to revoke it, in its own term only. A new leader gives each lease its last recorded remaining
-//! time, or else its full TTL, counted from that moment. Time without a leader does not count.
+//! A lease exists from its applied grant to its applied revocation, regardless of the time. Only the leader measures
+//! time. When a lease expires, the leader proposes a revocation that is valid only in its own term. A *checkpoint*
+//! records a lease's remaining time in the log. A new leader restarts each lease from its last checkpoint, or from the
+//! full TTL if there is none. Time without a leader does not count.
 //!
-//! - A lease is never revoked early: the time that was last promised, by a grant or a renewal, must have passed on the leader.
-//! - A renewal writes nothing, unless less than the full TTL is recorded, or is about to be. A restart would then count from
-//!   that, so the full TTL is recorded first, and the renewal answered after that.
-//! - Short leases are never recorded. For long ones, at most the time between two checkpoints is granted twice.
+//! - A lease is never revoked early. The TTL of its last grant or renewal must have passed on the leader.
+//! - A renewal normally writes nothing. The exception is a lease with an applied or pending checkpoint below the full
+//!   TTL, which a new leader would count from. The full TTL is then checkpointed before the renewal is answered.
+//! - Short leases are never checkpointed. A long lease gains at most one checkpoint interval at a leader change.
 //!
-//! Not here: clocks, threads, the keys that leases hold. Time is passed in as a number that only grows.
+//! The caller passes in a monotonic time. The keys that are attached to leases are not handled here.
 
 mod lessor;
 mod queue;
@@ -30,24 +31,24 @@ use crate::types::{Command, LeaseId, LeaseRemaining, Outcome};
 pub struct Options {
     /// Shorter TTLs are raised to this.
     pub ttl_min_s: i64,
-    /// The remaining times of leases longer than this are recorded in this interval.
+    /// The interval between checkpoints. Leases with less time left than this are not checkpointed.
     pub checkpoint_interval: Duration,
-    /// A record also includes the leases that are due within this time, so that many share one entry of the log.
+    /// A checkpoint also includes the leases that are due within this time, so that many share one log entry.
     pub checkpoint_together: Duration,
     /// The most leases in one checkpoint entry, as in etcd.
     pub checkpoint_leases_max: usize,
-    /// The most revocations proposed in one `PACE`: with ten in a second that is etcd's thousand. When a site loses its power,
-    /// thousands of leases expire at once, and other clients want to write too.
+    /// The most revocations proposed per `PACE`. The default matches etcd's 1000 per second. When a site loses power,
+    /// thousands of leases expire at once, and they must not block other clients' writes.
     pub revokes_per_pace_max: usize,
 }
 
-/// As in etcd: one and a half election timeouts, rounded up, because a client cannot be sure to renew faster than the leader
-/// changes.
+/// The minimum TTL. As in etcd, it is 1.5 election timeouts, rounded up, because a client may be unable to renew during
+/// a leader change.
 pub fn ttl_min_s(election: Duration) -> i64 {
     i64::try_from((election * 3 / 2).as_millis().div_ceil(1000)).unwrap_or(i64::MAX)
 }
 
-/// The unit of time in which revocations are limited.
+/// The interval of the rate limit for revocations.
 const PACE: Duration = Duration::from_millis(100);
 
 impl Default for Options {

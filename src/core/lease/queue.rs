@@ -1,4 +1,4 @@
-//! Leases in the order of a point in time.
+//! A queue of leases, ordered by a deadline.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -67,7 +67,7 @@ struct Escaped<'a> {
 impl Escaped<'_> {
     fn message(&mut self, message: &fmt::Arguments<'_>) {
         let start = self.line.len();
-        // The only possible error is our own: no room.
+        // The only possible error is that the message exceeds the length limit.
         if self.write_fmt(*message).is_err() {
             self.line.push_str("...");
         }

@@ -1,4 +1,4 @@
-//! Log lines for operators: one line an event, on standard error.
+//! The logger. It writes one line per event to standard error.
 //!
 //! ```text
 //! console    2026-05-01T06:07:08.009Z info  serving clients on http://127.0.0.1:2379
@@ -6,15 +6,16 @@
 //! json       {"level":"info","ts":"2026-05-01T06:07:08.009Z","msg":"serving clients on http://127.0.0.1:2379"}
 //! ```
 //!
-//! - systemd's journal (`JOURNAL_STREAM` names standard error) has its own time, and takes the priority from `<N>`.
-//! - Whatever a message holds, it stays one line: control characters are escaped, and what is longer than `LINE_BYTES_MAX`
-//!   is cut, so that no key or value floods a log or moves a terminal's cursor.
-//! - A line is one write of a buffer that each thread keeps: logging allocates once a thread.
-//! - Members are named: `member shed (8e9e05c52164694d)`, see `names`.
+//! - Under systemd's journal (`JOURNAL_STREAM` refers to standard error), console lines have no timestamp, because the
+//!   journal adds its own. The journal takes the priority from `<N>`.
+//! - A message always stays on one line. Control characters are escaped, and messages are truncated at
+//!   `LINE_BYTES_MAX`, so that no key or value can flood the log or move a terminal's cursor.
+//! - Each line is a single write from a thread-local buffer, so logging allocates once per thread.
+//! - Member IDs get their names: `member shed (8e9e05c52164694d)`. See `names`.
 //! - Other crates log only warnings and errors.
-//! - `RateLimit` limits messages that could come by the thousand, `Reminder` messages about long waits.
+//! - `RateLimit` limits messages that could come by the thousand. `Reminder` limits messages about long waits.
 //!
-//! Not here: files, rotation. The service manager does that.
+//! Log files and rotation are left to the service manager.
 
 mod line;
 mod names;
@@ -38,7 +39,7 @@ pub use self::{
     time::{now_s, now_utc, utc},
 };
 
-/// The longest line. A journal's own default is 48 KiB; people read far less.
+/// The longest line. The journal's default limit is 48 KiB, far more than anyone reads.
 const LINE_BYTES_MAX: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +91,7 @@ impl Format {
         [("console", Format::Console), ("text", Format::Console), ("json", Format::Json)];
 }
 
-/// Switches the log on. Once a process; a second call changes nothing.
+/// Installs the logger. Later calls have no effect.
 pub fn start(options: Options) {
     let journal = env::var("JOURNAL_STREAM").is_ok_and(|stream| is_journal(&stream));
     let logger = Box::new(Logger { format: options.format, journal });
@@ -99,7 +100,8 @@ pub fn start(options: Options) {
     }
 }
 
-/// Does `JOURNAL_STREAM` mean this process's standard error? A service passes the variable on to whatever it starts, wherever that writes.
+/// Returns whether `JOURNAL_STREAM` refers to this process's standard error. A service's children inherit the variable
+/// even if their output goes elsewhere.
 fn is_journal(stream: &str) -> bool {
     let found = rustix::fs::fstat(io::stderr());
     found.is_ok_and(|found| stream == format!("{}:{}", found.st_dev, found.st_ino))
@@ -130,7 +132,7 @@ impl Log for Logger {
             // If standard error is closed, there is nothing to do.
             let _ = io::stderr().lock().write_all(line.as_bytes());
         };
-        // The buffer is taken if formatting a message logs another one.
+        // The buffer is already borrowed if formatting a message logs another message.
         LINE.with(|line| match line.try_borrow_mut() {
             Ok(mut line) => write(&mut line),
             Err(_) => write(&mut String::new()),
@@ -140,7 +142,7 @@ impl Log for Logger {
     fn flush(&self) {}
 }
 
-/// Tells whether a module of Solder's two packages has logged this, not one of a library.
+/// Returns whether the log target is one of Solder's two crates, and not a dependency.
 fn is_ours(target: &str) -> bool {
     matches!(target.split("::").next(), Some("solder" | "solder_core"))
 }

@@ -1,5 +1,5 @@
-//! Adds names to ids: people know boards by their names, and the code by their ids. For `member 8e9e05c52164694d` in a message
-//! the log says `member shed (8e9e05c52164694d)`.
+//! Adds names to member IDs in log messages, because people know their boards by name. `member 8e9e05c52164694d`
+//! becomes `member shed (8e9e05c52164694d)`.
 //!
 //! The table is global, as the logger is. The member's event loop updates it.
 
@@ -24,13 +24,13 @@ pub fn name_members(members: impl Iterator<Item = (String, String)>) {
     *NAMES.write().unwrap_or_else(PoisonError::into_inner) = named.collect();
 }
 
-/// The same for a sentence that is not logged.
+/// Adds names to the member IDs in a text that is not logged.
 pub fn with_names(mut text: String) -> String {
     insert(&mut text, 0);
     text
 }
 
-/// Changes the line from byte `start` on.
+/// Adds names to the member IDs in `line`, starting at byte `start`.
 pub(super) fn insert(line: &mut String, start: usize) {
     if line[start..].contains(BEFORE) {
         insert_of(&NAMES.read().unwrap_or_else(PoisonError::into_inner), line, start);

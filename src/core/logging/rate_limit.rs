@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-/// A minute of such lines is less than a block of a card.
+/// At this interval, a minute of lines takes less than one block of an SD card.
 const EVERY: Duration = Duration::from_secs(10);
 
-/// Lets one line through in ten seconds, with the number of those that were left out before it. Logs lie on the same card as
-/// the store: when it is slow, every request is, and a line for each of them would make it slower still.
+/// Allows one line every ten seconds, and counts the suppressed lines. The log is on the same SD card as the store. If
+/// the card is slow, every request is slow, and a line for each would make it slower still.
 #[derive(Debug, Default)]
 pub struct RateLimit {
     last: Option<Instant>,
@@ -14,7 +14,7 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// `Some`: log the line now; this many were left out since the last one.
+    /// Returns `Some` if the line should be logged now, with the number of lines suppressed since the last one.
     pub fn may(&mut self, now: Instant) -> Option<LeftOut> {
         if self.last.is_some_and(|last| now.saturating_duration_since(last) < EVERY) {
             self.left_out += 1;
@@ -25,7 +25,7 @@ impl RateLimit {
     }
 }
 
-/// Ends a line that stands for others: nothing, or ` (and 7 more)`.
+/// The number of suppressed lines. It displays as ` (and 7 more since the last such line)`, or as nothing if zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeftOut(pub u64);
 

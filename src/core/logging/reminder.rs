@@ -5,8 +5,8 @@ use std::time::Duration;
 /// The pause between the first two messages, and the longest. Each pause is twice as long as the one before.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(600));
 
-/// Decides when to log what is being waited for: after a while, and then less and less often, because a wait may take weeks and
-/// logs lie on cards. A change of what is waited for is logged soon.
+/// Decides when to log the reason for a long wait: first after a delay, then less and less often. A wait may take
+/// weeks, and the log is on an SD card. A new reason is logged soon.
 #[derive(Clone, Debug)]
 pub struct Reminder<What> {
     first: Duration,
@@ -20,7 +20,7 @@ impl<What: PartialEq> Reminder<What> {
         Reminder { first, told: None, pause: PAUSES.0 }
     }
 
-    /// Is it time to log this, so long after the wait began?
+    /// Returns whether to log the reason `what` now. `waited` is the time since the wait began.
     pub fn is_due(&mut self, what: What, waited: Duration) -> bool {
         let is_due = match &self.told {
             None => waited >= self.first,

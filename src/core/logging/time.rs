@@ -26,7 +26,7 @@ pub fn now_s() -> Option<u64> {
     Some(now.as_secs()).filter(|seconds| *seconds > SET_CLOCK_S)
 }
 
-/// The same as `utc` has it.
+/// The current time, formatted by `utc`. `None` if the clock has not been set yet.
 pub fn now_utc() -> Option<String> {
     now_s().map(utc)
 }

@@ -1,4 +1,4 @@
-//! What can be wrong with a snapshot, or with a data directory that is made of it.
+//! Errors from saving, reading and restoring snapshots.
 
 use std::{io, path::PathBuf};
 
@@ -12,7 +12,7 @@ use crate::{
 /// Each error says where it happened and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The file is not what was saved.
+    /// The file is damaged or incomplete.
     #[error("{path} is no whole snapshot: at offset {offset}: {what}: save it again")]
     Broken { path: PathBuf, offset: u64, what: String },
     /// The file is a snapshot or database of etcd itself.
@@ -21,10 +21,10 @@ pub enum SnapshotError {
          etcd there, and copy its keys: `solder --endpoints HOST:PORT get --prefix ''` reads them"
     )]
     Etcd { path: PathBuf },
-    /// The file was written by a newer build.
+    /// The file was written by a newer version.
     #[error("{path} has format {version}, this build knows up to {VERSION}: install the newer build")]
     Version { path: PathBuf, version: u32 },
-    /// The place of the new data directory is taken.
+    /// The destination already exists.
     #[error("{path} exists already: move it away, or what is in it, or name another directory")]
     Exists { path: PathBuf },
     /// There is no store that could be saved.

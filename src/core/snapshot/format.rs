@@ -1,4 +1,4 @@
-//! The bytes of a snapshot, as `mod.rs` draws them.
+//! Encodes and decodes the blocks of a snapshot. `mod.rs` shows the byte layout.
 
 use crc32fast::Hasher;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -27,7 +27,7 @@ pub(super) const BLOCK_HEADER_BYTES: usize = 9;
 
 pub(super) const SHA_BYTES: usize = 32;
 
-/// The zeros after the last block of this many bytes in all.
+/// The number of zero bytes after the last block, for a stream that is `bytes` long so far.
 pub(super) fn padding_bytes(bytes: u64) -> usize {
     const PAGE_BYTES: u64 = 512;
     (bytes.next_multiple_of(PAGE_BYTES) - bytes) as usize
@@ -165,7 +165,7 @@ impl BlockHeader {
         (1..=BLOCK_BYTES_MAX).contains(&header.len).then_some(header)
     }
 
-    /// The crc for the next block, if this one follows the block with the crc `before`.
+    /// Verifies this block's CRC, continuing from the previous block's CRC `before`. Returns the CRC if it matches.
     pub(super) fn check(&self, before: u32, items: &[u8]) -> Option<u32> {
         let crc = crc(before, &[&[self.kind as u8], &self.len.to_le_bytes(), items]);
         (crc == self.crc).then_some(crc)

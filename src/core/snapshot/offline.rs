@@ -1,8 +1,8 @@
 //! Saves a snapshot without a server: from the data directory of a board that is not running, or no longer starts.
 //!
-//! The directory is not changed, so its disk may be mounted read-only. Entries that only the log has are applied in memory, up to
-//! the pending limit. A command that changes more than that was applied in parts, which are in the database. If such a command
-//! was not finished, it was never answered, and is left out.
+//! The directory is not changed, so its disk may be mounted read-only. Entries that are only in the WAL are applied in
+//! memory, up to the limit for pending changes. A command that changes more than that was applied in parts, which are
+//! in the database. If such a command did not finish, its client never got a response, and it is left out.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -22,7 +22,7 @@ use crate::{
     wal::{self, Directory, Known},
 };
 
-/// More than may be pending on any board.
+/// The memory limit for replayed changes. It exceeds the limit of any running board.
 const PENDING_BYTES_MAX: u64 = 64 << 20;
 
 const PIECE_BYTES: usize = 64 << 10;
@@ -63,7 +63,7 @@ impl NewFile {
         self.sha.clone().finish().as_ref().try_into().expect("32 bytes")
     }
 
-    /// Reads the whole file again, and gives it its name.
+    /// Syncs the file, verifies it by reading it back, and renames it to its final name.
     pub fn finish(mut self) -> Result<Summary, SnapshotError> {
         self.file.sync_all().map_err(|error| SnapshotError::io(&self.partial, "cannot be synced", error))?;
         let summary = verify(&self.partial, false)?;
@@ -155,7 +155,7 @@ pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
     Ok(true)
 }
 
-/// Applies an entry. Returns false if it is not finished, and the rest would not fit into memory. Then reads see nothing of it.
+/// Applies an entry. Returns false if it does not fit in memory. Reads then see none of its changes.
 fn apply(store: &mut Store, entry: &Entry) -> Result<bool, StoreError> {
     loop {
         match store.apply(entry)? {
@@ -166,8 +166,9 @@ fn apply(store: &mut Store, entry: &Entry) -> Result<bool, StoreError> {
     }
 }
 
-/// The log of a sole voter decides by itself. If there are more voters, one log does not show what the others have. An entry that
-/// adds the second voter already needs that one's acknowledgement (Raft thesis 4.1).
+/// Returns whether the entry is committed just by being in this log, which holds only for a single voter. With more
+/// voters, one log does not show what the others have. An entry that adds a second voter already needs that voter's
+/// acknowledgement (Raft thesis 4.1).
 fn is_committed(entry: &Entry, members: &Membership, voter: NodeId) -> bool {
     let after = match &entry.payload {
         Payload::Membership { change, .. } => members.with(*change),

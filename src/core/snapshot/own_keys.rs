@@ -1,7 +1,7 @@
-//! The cluster's own keys, such as accesses and invitations: read from a store or a snapshot, for a store that is restored.
+//! Reads the cluster's internal keys, such as access tokens and invitations, from a store or a snapshot for a restore.
 //!
-//! A snapshot that was saved without the CA does not have them, and one that has them knows nothing of what was revoked since. So a
-//! restore can take them from the store that it replaces.
+//! A snapshot that was saved without the CA lacks these keys. A snapshot that has them misses all later revocations. So
+//! a restore can take them from the store that it replaces.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,10 +16,11 @@ use crate::{
 
 const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
+/// The cluster's internal keys: those under the `PRIVATE` prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnKeys {
     pub rows: Vec<OwnKey>,
-    /// Those that the rows are attached to.
+    /// The leases that the rows are attached to.
     pub leases: Vec<(LeaseId, Lease)>,
 }
 
@@ -74,7 +75,7 @@ pub fn count_keys(dir: &Path) -> Result<u64, SnapshotError> {
     }
 }
 
-/// What a snapshot has besides the keys of clients.
+/// The result of `look`: a snapshot's head, members and leases, and the requested keys.
 #[derive(Clone, Debug)]
 pub struct Looked {
     pub head: Head,

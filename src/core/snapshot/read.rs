@@ -1,4 +1,4 @@
-//! Reads a snapshot from a file, block by block, and checks everything.
+//! Reads and verifies a snapshot file, one block at a time.
 
 use std::{
     fs::File,
@@ -104,7 +104,7 @@ impl Reader {
         self.fill(&mut rest).is_ok() && [begin, &rest].concat().ends_with(&BBOLT)
     }
 
-    /// The next block. `None`: everything was read, and matches what was saved.
+    /// Returns the next block, or `None` once the whole file has been read and verified.
     pub fn next_block(&mut self) -> Result<Option<Block>, SnapshotError> {
         let at = self.offset;
         let mut header = [0; BLOCK_HEADER_BYTES];
@@ -162,7 +162,7 @@ impl Reader {
         let mut rest = Vec::new();
         let read = self.file.by_ref().take((padding + SHA_BYTES) as u64 + 1).read_to_end(&mut rest);
         read.map_err(|error| SnapshotError::io(&self.path, "cannot be read", error))?;
-        // Snapshots of older builds have no padding. Theirs is the only length that is shorter and has a sha256.
+        // Older versions write no padding. Only in their snapshots is the rest exactly as long as a sha256.
         if rest.len() != SHA_BYTES && rest.len() >= padding && rest[..padding].iter().all(|&byte| byte == 0) {
             self.sha.update(&rest[..padding]);
             self.offset += padding as u64;

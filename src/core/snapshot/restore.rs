@@ -1,4 +1,4 @@
-//! Makes a data directory from a snapshot.
+//! Restores a snapshot into a new data directory.
 //!
 //! ```text
 //!   DIR.partial/RESTORING        marks the directory as unfinished: a later attempt may remove it
@@ -7,16 +7,16 @@
 //!   DIR                          the final name, once everything is synced
 //! ```
 //!
-//! DIR may exist already: it may be a mount point, or be in a place where nothing else can be created. Then the same happens
-//! inside it:
+//! DIR may already exist, for example as a mount point or in a parent directory that is not writable. The restore then
+//! works inside it:
 //!
 //! ```text
 //!   DIR/restore.partial/..       as above; RESTORING lists the files that are about to move
 //!   DIR/db, wal, ..              moved there one by one, folders first: the file that makes it a data directory comes last
 //! ```
 //!
-//! This makes a new cluster, which members of the old one must not take for theirs. Its history continues the snapshot's, and it has
-//! the same users and roles. Alarms are left out, since they concerned the old cluster's boards.
+//! A restore creates a new cluster, which members of the old cluster must not mistake for theirs. It continues the
+//! snapshot's history and has the same users and roles. Alarms are dropped, since they concerned the old boards.
 
 use std::{
     collections::BTreeSet,
@@ -44,7 +44,7 @@ use crate::{
 /// The size of one transaction of records: a compromise between LMDB's memory and the number of syncs.
 const SLICE_BYTES: u64 = 256 << 10;
 
-/// Marks a directory that is being made.
+/// The name of the marker file of an unfinished restore.
 const MARK: &str = "RESTORING";
 
 /// Settings of a restore.
@@ -57,17 +57,18 @@ pub struct RestoreOptions {
     pub members: Vec<(NodeId, Bytes)>,
     /// The member that gets this directory.
     pub member: NodeId,
-    /// Raises the newest revision by this number, so that no revision is used again that clients saw after the snapshot.
+    /// Adds this number to the newest revision, so that revisions which clients saw after the snapshot are not reused.
     pub bump_revision: u64,
-    /// Marks the newest revision as compacted, so that watches and reads of the past must start anew.
+    /// Marks the newest revision as compacted, so that watches and reads of history must start over.
     pub mark_compacted: bool,
     pub skip_hash_check: bool,
-    /// The snapshot must belong to this cluster, and all its present and former members are marked as removed in the new one.
-    /// Otherwise their certificates from the same CA would admit them there, too.
+    /// If set, the snapshot must belong to this cluster, and its present and former members are marked as removed in
+    /// the new one. Otherwise the new cluster would accept their certificates, which come from the same CA.
     pub only_of: Option<ClusterId>,
-    /// The cluster's own keys, in the place of those that the snapshot has. `None`: the snapshot's.
+    /// The cluster's internal keys, to replace those in the snapshot. `None` keeps the snapshot's keys.
     pub own_keys: Option<OwnKeys>,
-    /// The row of `USERS`, in the place of the snapshot's; empty: no users. `None`: the snapshot's.
+    /// The `USERS` row, to replace the one in the snapshot. An empty row means no users. `None` keeps the snapshot's
+    /// row.
     pub users: Option<Bytes>,
     pub lmdb: LmdbOptions,
     pub wal_segment_bytes: u32,
@@ -81,10 +82,10 @@ pub struct Restored {
     pub records: u64,
 }
 
-/// Makes `dir`, which must not exist or must be empty (except for `lost+found`). `begin` gets the directory while it is empty,
-/// and adds the other files that belong to it. These must be synced, but not the directory itself.
+/// Restores `snapshot` into `dir`, which must be absent or empty (except for `lost+found`). `begin` is called with the
+/// new, empty directory to add the caller's files. It must sync those files, but need not sync the directory.
 ///
-/// Errors: the snapshot is damaged, or this board has no space. Then there is no `dir`.
+/// Fails if the snapshot is damaged or the disk is full. No data directory is created in that case.
 pub fn restore(
     snapshot: &Path,
     dir: &Path,
@@ -126,7 +127,7 @@ impl RestoreOptions {
     }
 }
 
-/// Tells whether the directory exists already. Errors: it is not empty.
+/// Returns whether the directory already exists. Fails if it is not empty.
 fn check_free(dir: &Path) -> Result<bool, SnapshotError> {
     let failed = |error| SnapshotError::io(dir, "cannot be read", error);
     let taken = || Err(SnapshotError::Exists { path: dir.to_path_buf() });
@@ -153,7 +154,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// Left behind by a failed start.
 const LOCK: &str = "LOCK";
 
-/// The directory for the files in the making if DIR exists.
+/// The name of the staging directory inside DIR, if DIR already exists.
 const INSIDE: &str = "restore.partial";
 
 /// The files that an interrupted attempt has moved to their final place, or was about to.
@@ -176,7 +177,7 @@ pub fn forget_unfinished(dir: &Path, is_whole: bool) -> bool {
     is_whole
 }
 
-/// A directory that is being made. When this is dropped, an unfinished one is removed.
+/// The staging directory of a restore. It is removed on drop, unless the next attempt needs its marker file.
 struct Partial {
     path: PathBuf,
     is_inside: bool,
@@ -255,7 +256,7 @@ impl Drop for Partial {
     }
 }
 
-/// Only the owner may read it, since values may be secrets.
+/// Creates a directory that only its owner can read, since values may be secrets.
 fn make_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)
 }
@@ -293,7 +294,7 @@ fn fill_store(
     filling.end(head, options)?.ok_or_else(|| reader.broken("no store is like this"))
 }
 
-/// A store that is being filled. It behaves like one that catches up, with a file as the sender.
+/// A store that is being restored. It uses the catch-up mechanism, with the snapshot file as the sender.
 struct Filling {
     store: Store,
     cursor: KeyRev,
@@ -302,7 +303,7 @@ struct Filling {
     waiting: Vec<RevRecord>,
     waiting_bytes: u64,
     leases: Vec<(LeaseId, Lease)>,
-    /// Those of the cluster's own keys, which are left out.
+    /// The leases of the snapshot's internal keys, which are dropped along with those keys.
     left_out: BTreeSet<LeaseId>,
     /// The row of users and roles, if there is one.
     users: Vec<(NodeId, Bytes)>,
@@ -314,7 +315,8 @@ impl Filling {
         let lmdb = Arc::new(Lmdb::open(db, &options.lmdb)?);
         let mut store = Store::open(lmdb, store::Options::default())?;
         store.init(options.cluster, Membership::default())?;
-        // A snapshot has no compacted records. So everything below is removed, and nothing from there on.
+        // A snapshot has no compacted records, so compaction is complete up to this position and has not gone beyond
+        // it.
         let place = KeyRev { main: head.compacted.max(Revision(0)), sub: 0 };
         let cursor =
             store.receive_begin(TransferBase { done: place, reach: place, applied: head.applied })?;
@@ -337,7 +339,7 @@ impl Filling {
         self.records(others)
     }
 
-    /// Returns false if no store can have such records.
+    /// Adds records to the store. Returns false if they are invalid.
     fn records(&mut self, records: Vec<RevRecord>) -> Result<bool, SnapshotError> {
         for record in records {
             self.waiting_bytes += record.weight_bytes();
@@ -360,7 +362,7 @@ impl Filling {
         Ok(self.cursor == next)
     }
 
-    /// `None`: no store can have this content.
+    /// Finishes the store. Returns `None` if the content is invalid.
     fn end(mut self, head: &Head, options: &RestoreOptions) -> Result<Option<Restored>, SnapshotError> {
         let Some(revision) = self.add_own_keys(head, options)? else { return Ok(None) };
         if !self.keep()? {
@@ -373,7 +375,8 @@ impl Filling {
         Ok((ended == ReceiveEnd::Done).then_some(restored))
     }
 
-    /// Adds the cluster's own keys, in a revision behind all others. Returns the newest revision. `None`: there is no such number.
+    /// Adds the cluster's internal keys in a new, last revision. Returns the newest revision, or `None` if it overflows
+    /// or the records are invalid.
     fn add_own_keys(
         &mut self,
         head: &Head,
@@ -417,7 +420,7 @@ impl Filling {
     }
 }
 
-/// Makes a log that begins after the end of a store, on an empty disk.
+/// Creates a WAL in an empty directory. It starts after `applied`, the store's last entry.
 pub fn make_log(
     disk: Directory,
     options: wal::Options,

@@ -1,4 +1,4 @@
-//! Makes the stream piece by piece, while the store goes on.
+//! Produces the snapshot stream in pieces, while the store continues to accept writes.
 
 use super::format::{Counts, Encoder, Head, Kind};
 use crate::{
@@ -25,7 +25,7 @@ pub struct SnapshotCursor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
     Whole,
-    /// What clients see: without private keys and their leases.
+    /// Only what clients can see: no private keys, and none of their leases.
     Seen,
 }
 
@@ -83,8 +83,8 @@ pub fn estimate_bytes(store: &Store) -> u64 {
     store.in_use_bytes()
 }
 
-/// The next piece, of at most `bytes_max`. Where much is compacted it can be empty although more pieces follow. `None`: the
-/// stream is complete; a file also needs its sha256.
+/// Returns the next piece, of at most `bytes_max`. A piece can be empty if many records are compacted. Returns `None`
+/// when the stream is complete. To make a file, the caller must append the sha256.
 ///
 /// Errors: `Compacted` if the revision was not pinned; `NotReady` while catching up. After an error the cursor cannot be used any
 /// more.

@@ -1,4 +1,4 @@
-//! Files that only their owner may read.
+//! Helpers for owner-only files, and for durable writes and renames.
 
 use std::{
     fs::{self, File, OpenOptions, Permissions},
@@ -9,8 +9,8 @@ use std::{
 
 const OTHERS: u32 = 0o077;
 
-/// Removes other users' access to a file or directory that older builds have left readable. If that fails, because another user
-/// owns it or the file system has no permissions, it stays as it is.
+/// Removes other users' permissions from a file or directory that an older version left readable. Failure is only
+/// logged: another user may own the path, or the file system may have no permissions.
 pub fn owner_only(path: &Path) {
     let Ok(found) = fs::metadata(path) else { return };
     let mode = found.permissions().mode();
@@ -38,11 +38,11 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(if path == Path::new("") { Path::new(".") } else { path })?.sync_all()
 }
 
-/// Gives a synced file its name, and returns once that survives a power cut.
+/// Renames a synced file, and returns once the rename is durable.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
-    // On FAT the size of a file is in its folder. Only a sync of the file itself writes it under the new name: without that, the file is
-    // empty after a power cut.
+    // On FAT, a file's size is in its directory entry. Only a sync of the file itself writes the size under the new
+    // name. Without it, the file is empty after a power cut.
     File::open(to)?.sync_all()?;
     sync_directory(to.parent().unwrap_or(to))
 }

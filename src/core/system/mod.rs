@@ -1,4 +1,4 @@
-//! Calls to the system that several layers need in the same way.
+//! Operating system helpers that several layers share: files, sockets, thread priorities and file system detection.
 
 mod files;
 mod priority;

@@ -1,6 +1,6 @@
 //! Priorities of threads.
 
-/// Lets other threads go first: requests wait less behind work that takes the processor or the disk for long.
+/// Lowers the calling thread's priority, so that long CPU or disk work on it delays requests less.
 ///
 /// Linux derives a thread's I/O priority from its nice value, if the I/O scheduler has priorities (`ioprio_set(2)`); `None` is the
 /// calling thread. If this fails, all still works, but requests wait longer.

@@ -18,7 +18,7 @@ const SOCKETS: &str = "/proc/net/unix";
 /// The address that commands try first, so it need not be announced.
 pub const USUAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 2379);
 
-/// Keeps the announcement as long as it exists.
+/// A guard that keeps the server's address announced until it is dropped.
 pub struct Sign {
     _socket: Option<net::UnixDatagram>,
 }
@@ -32,7 +32,8 @@ pub fn tell(addresses: &[SocketAddr]) -> io::Result<Sign> {
     net::UnixDatagram::bind_addr(&name).map(|socket| Sign { _socket: Some(socket) })
 }
 
-/// The address by which the board itself reaches its server; if there are several, one that never changes.
+/// The address at which local commands can reach the server. Prefers the default address, then loopback, since those
+/// never change.
 pub fn from_here(addresses: &[SocketAddr]) -> Option<SocketAddr> {
     let mut own: Vec<SocketAddr> = addresses
         .iter()
@@ -71,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_server_is_found_as_long_as_it_runs() {
-        // Of documentation: no server of another test has it.
+        // An address reserved for documentation, so no other test's server uses it.
         let at = address("192.0.2.7:4001");
         let sign = tell(&[at]).expect("a free name");
         assert!(find().contains(&at));

@@ -14,7 +14,8 @@ use rustix::{
 /// As in the standard library.
 const BACKLOG: i32 = 128;
 
-/// `[::]` listens on all addresses, of IPv4 too, whatever the system's default is; without IPv6, on all addresses of IPv4.
+/// Binds a TCP listener. `[::]` listens on all IPv6 and IPv4 addresses, whatever the system's default is. On a system
+/// without IPv6, it listens on all IPv4 addresses.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     match address.ip() {
         IpAddr::V6(ip) if ip.is_unspecified() => everywhere(address.port()),
@@ -22,7 +23,8 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
-/// The same, but also binds an address that this board does not have yet: connections are accepted as soon as it has.
+/// Like `listen`, but can also bind an address that this board does not have yet. Connections are accepted as soon as
+/// the address is assigned.
 pub fn listen_early(address: SocketAddr) -> io::Result<TcpListener> {
     match listen(address) {
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => ahead(address)
@@ -92,7 +94,7 @@ mod tests {
 
     use super::*;
 
-    /// Of documentation (RFC 5737, RFC 3849): no board has them.
+    /// Uses addresses reserved for documentation (RFC 5737, RFC 3849), which no board has.
     #[test]
     fn an_address_that_is_not_there_yet() {
         for address in ["192.0.2.20:0", "[2001:db8::20]:0"] {
@@ -113,7 +115,7 @@ mod tests {
     #[test]
     fn addresses_of_this_board() {
         assert!(is_own_address(Ipv4Addr::LOCALHOST.into()));
-        // Of documentation: no board has it.
+        // An address reserved for documentation, which no board has.
         assert!(!is_own_address(Ipv4Addr::new(192, 0, 2, 1).into()));
     }
 
@@ -124,7 +126,7 @@ mod tests {
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("by IPv4");
         let (_, from) = listener.accept().expect("a connection");
         assert!(from.ip().to_canonical().is_ipv4(), "{from}");
-        // Some machines have none.
+        // Some machines have no IPv6.
         if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
             TcpStream::connect((Ipv6Addr::LOCALHOST, port)).expect("by IPv6");
         }

@@ -33,8 +33,8 @@ pub enum Volatile {
     Overlay,
 }
 
-/// Are changes of this file lost in a restart? `None`: no, as far as the system tells. The file must have been opened for
-/// writing before: on an overlay, that moves it into the layer that takes the changes.
+/// Detects whether changes to this file are lost at a reboot. Returns `None` if they are not, as far as can be told.
+/// The file must have been opened for writing before, because that moves it to the upper layer of an overlay.
 pub fn volatile(file: &Path) -> Option<Volatile> {
     let open = File::open(file).ok()?;
     let found = fstatfs(&open).ok()?;
@@ -45,7 +45,7 @@ pub fn volatile(file: &Path) -> Option<Volatile> {
     }
 }
 
-/// A file system that is no good place for data that must survive.
+/// A file system that is unsuitable for durable data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfit {
     /// It has neither a journal nor permissions.
@@ -53,7 +53,7 @@ pub enum Unfit {
     Network,
 }
 
-/// Is this file on a file system that may lose or block it? `None`: no, as far as the system tells.
+/// Detects a file system that may lose or block this file. Returns `None` if none is detected.
 pub fn unfit(file: &Path) -> Option<Unfit> {
     match kind(&statfs(file).ok()?) {
         FAT | EXFAT => Some(Unfit::Fat),
@@ -62,14 +62,14 @@ pub fn unfit(file: &Path) -> Option<Unfit> {
     }
 }
 
-/// As 32 bits: the field is signed on some boards and longer on others.
+/// The file system's magic number, as 32 bits. The field is signed on some platforms and wider on others.
 fn kind(found: &StatFs) -> u32 {
     found.f_type as u32
 }
 
-/// An overlay forwards requests to the layer that takes the changes. The mount of that layer may be invisible after the start,
-/// so this tests what it can do: file systems on disks tell where a file lies, those in memory do not. (ZFS does not either,
-/// but it is larger than the memory.)
+/// Detects whether an overlay's upper layer is in memory. That layer's mount may be invisible after boot, but the
+/// overlay forwards ioctls to it. Disk file systems report a file's extents, and in-memory ones do not. ZFS does not
+/// either, but it is larger than the memory.
 fn is_overlay_in_memory(file: &File) -> bool {
     let size = fstatvfs(file).map_or(u64::MAX, |found| found.f_blocks.saturating_mul(found.f_frsize));
     !tells_extents(file) && size <= memory_bytes()
@@ -103,7 +103,7 @@ fn tells_extents(file: &File) -> bool {
     !matches!(asked, Err(Errno::OPNOTSUPP | Errno::NOTTY))
 }
 
-/// True for `/dev/ram0`, and for `/dev/zram0`, which tools use to spare cards.
+/// True for files on `/dev/ram0`, or on `/dev/zram0`, which some tools use to reduce SD card wear.
 fn is_memory_disk(file: &File) -> bool {
     let Ok(found) = file.metadata() else { return false };
     let device = format!("/sys/dev/block/{}:{}", major(found.dev()), minor(found.dev()));
@@ -111,8 +111,8 @@ fn is_memory_disk(file: &File) -> bool {
     name.is_some_and(|name| name.trim_start_matches('z').starts_with("ram"))
 }
 
-/// On btrfs: makes files that are created in this directory from now on be overwritten in place. With copy-on-write a file
-/// could not be changed once the disk is full, and each small write would cost the card several.
+/// On btrfs, disables copy-on-write for files that are later created in this directory. With copy-on-write, a file
+/// cannot be changed once the disk is full, and each small write costs the SD card several.
 pub fn overwrite_in_place(directory: &Path) {
     if statfs(directory).map_or(true, |found| kind(&found) != BTRFS) {
         return;
@@ -128,7 +128,8 @@ pub fn overwrite_in_place(directory: &Path) {
     }
 }
 
-/// On btrfs: was this file made before that, or elsewhere?
+/// Returns whether this file is on btrfs and uses copy-on-write. It then predates `overwrite_in_place`, or was created
+/// in another directory.
 pub fn is_copied_on_write(file: &Path) -> bool {
     let Ok(open) = File::open(file) else { return false };
     let is_btrfs = fstatfs(&open).is_ok_and(|found| kind(&found) == BTRFS);

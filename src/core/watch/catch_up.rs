@@ -6,8 +6,9 @@
 //!                 slice for all ----->     then the next, from the lowest cursor
 //! ```
 //!
-//! A slice starts at the lowest cursor of the waiting watchers, and serves every watcher with a cursor in it. The next slice
-//! is read once all of them have taken their events. A watcher that takes too long loses its part and asks again.
+//! History is read in slices. A slice starts at the lowest cursor of the waiting watchers, and serves every watcher
+//! whose cursor is inside it. The next slice is read once all of them have taken their events. A watcher that is too
+//! slow loses its share of the slice and waits for another scan.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -28,9 +29,9 @@ pub struct Scan {
     pub from: KeyRev,
     pub read: Interest,
     pub interest: Interest,
-    /// `heard` is the newest compaction that the hub knows of: whatever the store could read before a compaction, it keeps until
-    /// it is told of that one here. From `owed` on, changes and the values before them stay readable although they are compacted
-    /// (pinned history).
+    /// The newest compaction that the hub knows of. After a compaction, the store keeps the old history readable until
+    /// a scan acknowledges that compaction here. `owed` starts the pinned history: from that revision on, changes and
+    /// their previous values stay readable although they are compacted.
     pub heard: Revision,
     pub owed: Option<Revision>,
 }
@@ -46,8 +47,8 @@ impl Scan {
 #[derive(Debug)]
 pub struct Slice<E> {
     pub events: Vec<E>,
-    /// The slice holds everything that was asked for between `Scan::from` and this place. It is the beginning of a revision, at
-    /// most the one after the newest, or lies within a revision that has more events.
+    /// The slice holds all requested events between `Scan::from` and this position. It is either the start of a
+    /// revision (at most the one after the newest), or inside a revision that has more events.
     pub next: KeyRev,
 }
 
@@ -56,7 +57,7 @@ pub(super) struct CatchUp<E> {
     asking: BTreeSet<(KeyRev, u32)>,
     under_way: Option<Scan>,
     held: Option<Held<E>>,
-    /// The interest that the store knows: it has answered a scan with it.
+    /// The interest that the store has confirmed by answering a scan.
     interest: Interest,
 }
 
@@ -84,7 +85,7 @@ impl<E: Event> CatchUp<E> {
         self.held.as_ref().map_or(0, |held| held.slice.events.len())
     }
 
-    /// Tells whether the store passes on all changes to come in this range.
+    /// Returns whether the store will publish all future changes in this range.
     pub(super) fn store_tells_of(&self, range: &KeyRange, prev_kv: bool) -> bool {
         let to_come = self.under_way.as_ref().map_or(&self.interest, |scan| &scan.interest);
         self.interest.covers(range, prev_kv) && to_come.covers(range, prev_kv)
@@ -114,7 +115,7 @@ impl<E: Event> Hub<E> {
         (!asking.is_empty() || has_news) && under_way.is_none() && held.is_none()
     }
 
-    /// The next scan for the store, if there is any. The store answers it with `scanned`, and until then there is no other.
+    /// Returns the next scan for the store, if any. No other scan starts until `scanned` delivers the result.
     pub fn scan(&mut self) -> Option<Scan> {
         if !self.has_scan() {
             return None;
@@ -199,7 +200,7 @@ impl<E: Event> Hub<E> {
         }
     }
 
-    /// For each group that has an event, in order of the groups, the place of the first one.
+    /// The position of the first event for each group that has one, ordered by group.
     fn first_of_groups(&self, events: &[E]) -> Vec<(Group, usize)> {
         let mut first = Vec::new();
         for (place, event) in events.iter().enumerate() {
@@ -216,7 +217,7 @@ impl<E: Event> Hub<E> {
         self.enqueue(number);
     }
 
-    /// Moves a watcher on: it has been sent everything before `cursor`.
+    /// Advances a watcher that has sent everything before `cursor`.
     fn go_on(&mut self, number: Number, cursor: KeyRev) {
         self.move_to(number, cursor);
         self.settle(number);
@@ -231,7 +232,8 @@ impl<E: Event> Hub<E> {
         self.register(name);
     }
 
-    /// `None`: the rest of the slice had nothing for this watcher, and no message to end.
+    /// Builds a watcher's next message from the slice. Returns `None` if the rest of the slice has no events for it and
+    /// it has no message to finish.
     pub(super) fn say_slice(&mut self, number: Number) -> Option<Message<E>> {
         let watcher = &self.watchers[number];
         let (watch, cursor, name) = (watcher.id, watcher.cursor, watcher.stream);
@@ -280,7 +282,7 @@ impl<E: Event> Hub<E> {
         collect(events[start..end].iter(), wants, usize::MAX, limits)
     }
 
-    /// Counts one watcher less that has events in the slice.
+    /// Records that a watcher is done with the slice. Drops the slice after the last watcher.
     pub(super) fn leave_slice(&mut self) {
         let held = self.catch_up.held.as_mut().expect("somebody was in the slice");
         held.takers -= 1;

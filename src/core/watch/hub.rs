@@ -1,4 +1,4 @@
-//! The hub: knows all watches, and what each stream has yet to send.
+//! The hub tracks all watches, and what each stream has yet to send.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,9 +16,9 @@ use super::{
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The most that the window holds for streams that have not taken it yet. A stream takes its events within a turn of the
-    /// executor unless its client does not read, so this is the cost of all clients together that do not read, before they fall
-    /// behind. A revision larger than this is not held.
+    /// The most bytes of events that the window holds for streams that have not taken them. A stream normally takes its
+    /// events within one turn of the executor. So this bounds the total memory for clients that have stopped reading,
+    /// until they fall behind. A revision larger than this is not held.
     pub window_bytes_max: u64,
     /// A message of events from the window or a slice ends at the next revision once it reaches one of these limits.
     pub message_events_max: usize,
@@ -51,9 +51,9 @@ pub struct Hub<E> {
     /// The watchers that are `InWindow`, by cursor: the window reaches back to the first.
     pub(super) in_window: BTreeSet<(Revision, Number)>,
     pub(super) catch_up: CatchUp<E>,
-    /// Covers all watchers, and perhaps some that have gone.
+    /// Covers all watchers, and perhaps some that have been removed.
     pub(super) interest: Interest,
-    /// How many watchers have gone that `interest` may still cover.
+    /// The number of removed watchers that `interest` may still cover.
     gone: usize,
     /// `interest` has shrunk, and the store has not been told.
     pub(super) less_interest: bool,
@@ -121,7 +121,7 @@ impl<E: Event> Hub<E> {
         self.window.bytes + self.catch_up.held_bytes()
     }
 
-    /// The number of these events.
+    /// The number of events that `held_bytes` counts.
     pub fn held_events(&self) -> usize {
         self.window.len() + self.catch_up.held_events()
     }
@@ -192,7 +192,7 @@ impl<E: Event> Hub<E> {
         }
     }
 
-    /// Counts a watcher that has gone. The interest is computed anew once it may cover more watchers that have gone than remain.
+    /// Counts a removed watcher. Recomputes the interest once the removed watchers outnumber the remaining ones.
     fn forget_interest(&mut self) {
         self.gone += 1;
         if self.gone <= self.watchers.len() {
@@ -292,8 +292,9 @@ impl<E: Event> Hub<E> {
         std::mem::take(&mut self.woken)
     }
 
-    /// The store has applied everything up to `revision`. `events` are the changes up to `told` that its interest covers; `told`
-    /// is lower than `revision` if the events had too many bytes. Must be called in the store's order, together with `scanned`.
+    /// Reports that the store has applied everything up to `revision`. `events` are the changes up to `told` that the
+    /// interest covers. `told` is below `revision` if the events were too large. Calls to `publish` and `scanned` must
+    /// be made in the store's order.
     pub fn publish(&mut self, events: Vec<E>, told: Revision, revision: Revision) {
         assert!(
             self.revision <= revision && told <= revision,
@@ -342,7 +343,7 @@ impl<E: Event> Hub<E> {
         found
     }
 
-    /// The next event in the window is the first for this watcher.
+    /// Makes a live watcher wait in the window, starting at the event that is pushed next.
     fn wait_in_window(&mut self, number: Number, cursor: Revision) {
         let watcher = &mut self.watchers[number];
         (watcher.state, watcher.cursor) = (State::InWindow, beginning(cursor));
@@ -351,7 +352,7 @@ impl<E: Event> Hub<E> {
         self.enqueue(number);
     }
 
-    /// Changes after `told` are only in history, so watchers must read them there.
+    /// Makes all live watchers fall behind, because the changes after `told` can only be read from history.
     fn cut(&mut self, told: Revision) {
         let live: Vec<Number> = self.watchers.iter().map(|(number, _)| number).collect();
         for number in live {
@@ -402,7 +403,7 @@ impl<E: Event> Hub<E> {
         MessageLimits { events: message_events_max, bytes: message_bytes_max }
     }
 
-    /// Must be called as time passes. `now` counts from any moment, and never goes back.
+    /// Runs the timers. `now` is a monotonic time with any origin.
     pub fn advance(&mut self, now: Duration) {
         self.now = now;
         self.hurry_slice();
@@ -438,7 +439,7 @@ impl<E: Event> Hub<E> {
     }
 }
 
-/// The first place of a revision.
+/// The first position in a revision.
 pub(super) fn beginning(revision: Revision) -> KeyRev {
     KeyRev { main: revision, sub: 0 }
 }

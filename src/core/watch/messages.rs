@@ -1,4 +1,4 @@
-//! What a stream sends next, and for which of its watchers.
+//! Builds the next message of a stream, and chooses which of its watchers sends it.
 
 use crate::types::Revision;
 
@@ -11,8 +11,8 @@ use super::{
 };
 
 impl<E: Event> Hub<E> {
-    /// Tells whether there may be something to take. If not, the stream waits, until `rest`: it takes part in the scan of
-    /// history, and `woken` returns it once there is something.
+    /// Returns whether `take` may have a message. If not, the stream is marked as waiting until `rest` is called. A
+    /// waiting stream takes part in history scans, and `woken` returns it once it has a message.
     pub fn is_ready(&mut self, stream: StreamId) -> bool {
         if self.has_the_word(stream.0).is_some() || self.progress_due(stream).is_some() {
             return true;
@@ -39,8 +39,8 @@ impl<E: Event> Hub<E> {
         None
     }
 
-    /// Requests a progress message under the id `watch`, which is no watch of the stream, once all its watches have been sent
-    /// everything.
+    /// Requests a progress message, to be sent once all watches of the stream are up to date. It carries the ID
+    /// `watch`, which does not belong to any of those watches.
     pub fn request_progress(&mut self, stream: StreamId, watch: WatchId) {
         self.streams[stream.0].progress = Some(watch);
     }
@@ -112,8 +112,8 @@ impl<E: Event> Hub<E> {
         Message { watch, revision: told, what: News::Events(events) }
     }
 
-    /// The newest revision, if all watches of the stream have been sent everything up to it, and that was taken. While a stream
-    /// still has messages, ask again after each.
+    /// Returns the newest revision if all watches of the stream have sent everything up to it. While the stream still
+    /// has messages, call this again after each one.
     pub fn synced(&self, stream: StreamId) -> Option<Revision> {
         let stream = &self.streams[stream.0];
         let behind = stream.behind.first().is_some_and(|&(cursor, _)| cursor.main <= self.revision);
@@ -127,7 +127,7 @@ impl<E: Event> Hub<E> {
         first.filter(|&first| stream.speaker.is_none_or(|speaker| speaker == first))
     }
 
-    /// This watcher's message is incomplete. Its history is pinned until the message ends.
+    /// Reserves the stream for a watcher whose message is incomplete, and pins its history until the message ends.
     pub(super) fn speak_on(&mut self, number: Number) {
         let name = self.watchers[number].stream;
         self.owe(number);
@@ -140,7 +140,7 @@ impl<E: Event> Hub<E> {
         }
     }
 
-    /// The message is complete, or no longer wanted: the stream's other watchers may send again.
+    /// Releases the stream once the message is complete or cancelled, so that the other watchers may send again.
     pub(super) fn fall_silent(&mut self, name: u32) {
         self.streams[name].speaker = None;
         self.register(name);

@@ -10,20 +10,19 @@
 //! until its stream takes them) or *behind* (it needs history from its cursor on). It becomes live only where history has reached
 //! the hub's revision, so no event is lost or repeated.
 //!
-//! - Events that are still to be taken are held once for all watchers, in the window, and its size is bounded: watchers for which
-//!   it cannot wait fall behind. So ten thousand clients that do not read cost no more than ten thousand cursors.
-//! - All watchers that are behind share one scan of history. It goes a slice at a time, from the lowest cursor of a watcher
-//!   on a waiting stream. A stream that does not read takes no part, and holds up no other.
-//! - A revision may have any number of events. A slice ends where it is full, even within a revision, and so does the part of a
-//!   message that is made of it. Until that revision is complete, its stream belongs to this one watcher: it sends nothing else,
-//!   reads history for nothing else, and continues the same message.
-//! - Live watchers do not lose events to compactions. What such a watcher has yet to send when it falls behind is *pinned*
-//!   history, and so is the rest of a message that has begun. After a compaction the store keeps all that it could read, until
-//!   the hub has learned of the compaction and says from which revision on it still needs history.
-//! - The store passes on only changes that are watched: its `Interest`. A watcher becomes live only after the store has answered
-//!   a scan with an interest that covers it.
+//! - The window holds pending events once for all watchers, and its size is bounded. Watchers that are too slow for it
+//!   fall behind. So ten thousand clients that do not read cost no more than ten thousand cursors.
+//! - All watchers that are behind share one scan of history. It reads one slice at a time, from the lowest cursor on a
+//!   waiting stream. A stream whose client does not read is left out of the scan and delays no other stream.
+//! - A revision may have any number of events, so a full slice may end inside a revision. The message is then sent in
+//!   parts. Until the revision is complete, the stream sends and reads history only for that one watcher.
+//! - Live watchers do not lose events to compactions. When such a watcher falls behind, the events it has yet to send
+//!   become *pinned* history. So does the rest of a partly sent message. After a compaction the store keeps the old
+//!   history until the hub has learned of the compaction and reports the first revision that it still needs.
+//! - The store publishes only changes to watched keys (the `Interest`). A watcher becomes live only after the store has
+//!   answered a scan with an interest that covers it.
 //!
-//! Not here: sockets, LMDB, threads, clocks.
+//! This module does no I/O. The caller owns the sockets, LMDB, threads and clocks.
 
 mod catch_up;
 mod hub;
@@ -80,12 +79,13 @@ pub struct Message<E> {
     pub what: News<E>,
 }
 
+/// The payload of a watch message.
 #[derive(Debug)]
 pub enum News<E> {
     /// Filtered events in order, up to the end of their last revision. Empty only if they end a message that was sent in parts.
     Events(Vec<E>),
-    /// The same, but their last revision may have more events: the message goes on before the stream sends anything else.
-    /// `Message::revision` is that revision.
+    /// Like `Events`, but the last revision may have more events. The message continues before the stream sends
+    /// anything else. `Message::revision` is that last revision.
     Part(Vec<E>),
     Progress,
     /// The watch ended because its next revision is compacted. Holds the compacted revision.

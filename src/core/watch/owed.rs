@@ -1,4 +1,5 @@
-//! Pinned history: what a watcher that was live, or has begun a message, must still send. Compactions do not take it away.
+//! Pinned history: events that a watcher must still send because it was live or has started a message. The store keeps
+//! them readable after a compaction. In the code, such a watcher is `owed` its history and is one of the `creditors`.
 //!
 //! ```text
 //!   store:  compacts, keeps all --applied--> hub --scan: knows of it, needs 7 and later--> keeps 7 and later
@@ -18,7 +19,7 @@ impl<E: Event> Hub<E> {
         self.creditors += usize::from(!std::mem::replace(owed, true));
     }
 
-    /// Unpins a watcher's history: it has been sent everything, or is given up.
+    /// Unpins a watcher's history, because the watcher has caught up or is being dropped.
     pub(super) fn forgive(&mut self, number: Number) {
         if std::mem::take(&mut self.watchers[number].owed) {
             self.creditors -= 1;
@@ -26,8 +27,8 @@ impl<E: Event> Hub<E> {
         }
     }
 
-    /// The first revision that the store must keep although it, or the value before it, is compacted: for watchers that are
-    /// behind, or may fall behind.
+    /// The first revision that the store must keep, although that revision or its previous value is compacted. It
+    /// covers the watchers that are behind or may fall behind.
     pub(super) fn owed_from(&self) -> Option<Revision> {
         let in_window = self.in_window.first().map(|&(cursor, _)| cursor);
         let first = if self.creditors == 0 {
@@ -39,7 +40,7 @@ impl<E: Event> Hub<E> {
         first.filter(|owed| *owed <= self.compacted)
     }
 
-    /// The store no longer has history before `compacted`, pinned or not.
+    /// Handles the loss of all history before `compacted`, including pinned history.
     pub(super) fn lose(&mut self, compacted: Revision) {
         let lost =
             self.watchers.iter().filter(|(_, watcher)| watcher.owed && watcher.cursor.main < compacted);

@@ -1,7 +1,7 @@
 //! Finds the ranges that hold a key, in about log(all ranges) + (ranges found) steps.
 //!
-//! A treap: a search tree by start, and a heap by a scrambled number, which keeps it flat. Each node knows which range in its
-//! subtree ends last, so that a subtree that ends before the key is not searched:
+//! This is a treap: a search tree by range start, balanced as a heap by a pseudo-random priority. Each node records the
+//! range in its subtree that ends last, so that a search can skip subtrees that end before the key:
 //!
 //! ```text
 //!                 [d, k) last: x

@@ -14,7 +14,7 @@ pub struct StreamId(pub u32);
 pub(super) struct Stream {
     /// In order of the ids.
     watches: Vec<(WatchId, Number)>,
-    /// Watchers that have something to send, each once. Those that have lost it since are skipped.
+    /// Watchers that have something to send, each listed once. A watcher that no longer has anything is skipped.
     pub(super) ready: VecDeque<Number>,
     /// Watchers that are behind and wait for a slice.
     pub(super) behind: BTreeSet<(KeyRev, Number)>,

@@ -20,12 +20,12 @@ pub(super) struct Watcher {
     pub(super) id: WatchId,
     pub(super) stream: u32,
     pub(super) group: Group,
-    /// The next place in history that may hold an event for the watcher; while it is live, everything before it has been sent.
-    /// Lies within a revision only while the watcher is behind.
+    /// The next position in history that may hold an event for the watcher. If the watcher is live, everything before
+    /// it has been sent. It points inside a revision only while the watcher is behind.
     pub(super) cursor: KeyRev,
     pub(super) state: State,
     pub(super) filter: Filter,
-    /// How many events in the window are for this watcher; `first` is the place of the first.
+    /// How many events in the window are for this watcher. `first` is the position of the first.
     pub(super) waiting: u32,
     pub(super) first: u64,
     /// The watcher is in its stream's queue `ready`.
@@ -46,7 +46,7 @@ pub(super) enum State {
     Behind,
     /// Behind, with events waiting in the slice, the first at its cursor.
     InSlice,
-    /// Its next revision is compacted. The watcher only has to send that.
+    /// The watcher's next revision is compacted. It only has to report that, and is then removed.
     Doomed,
 }
 

@@ -1,4 +1,4 @@
-//! Events in order, held once for all watchers that have yet to take them.
+//! The window: a shared buffer of recent events that live watchers have yet to send.
 
 use std::collections::VecDeque;
 
@@ -9,13 +9,13 @@ use super::Event;
 /// The events that at least one live watcher has yet to take.
 pub(super) struct Window<E> {
     events: VecDeque<E>,
-    /// The place of the first event. Each event's place is one more than that of the event before.
+    /// The position of the first event. Positions are consecutive.
     start: u64,
     pub(super) bytes: u64,
 }
 
-/// Limits of one message; beyond them it ends at the next revision. etcd's own limit for messages of history is 1000 revisions.
-/// The limit in bytes is what the API holds of one stream while it writes.
+/// The limits of one message. Once a limit is reached, the message ends at the next revision boundary. etcd limits a
+/// message of history to 1000 revisions. The byte limit bounds what the API buffers per stream while it writes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MessageLimits {
     pub(super) events: usize,
@@ -38,7 +38,7 @@ impl<E: Event> Window<E> {
         self.events.len()
     }
 
-    /// The place that the next event will get.
+    /// The position that the next event will get.
     pub(super) fn end(&self) -> u64 {
         self.start + self.events.len() as u64
     }
@@ -72,12 +72,12 @@ impl<E: Event> Window<E> {
 /// The events of one message.
 pub(super) struct Taken<E> {
     pub(super) events: Vec<E>,
-    /// Set if there are more events: how many were taken, and the revision to go on with.
+    /// Set if events remain: how many input events were passed, and the revision to continue with.
     pub(super) rest: Option<(usize, Revision)>,
 }
 
-/// Collects the events that a watcher wants, up to the limits, but never only a part of a revision that is complete here. At most
-/// `most` of the events are for the watcher.
+/// Collects the events that a watcher wants, up to the limits, without splitting a revision. `most` is an upper bound
+/// on the number of matching events, so that the search can stop early.
 pub(super) fn collect<'a, E: Event + 'a>(
     events: impl Iterator<Item = &'a E>,
     wants: impl Fn(&E) -> bool,
