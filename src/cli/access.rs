@@ -1,4 +1,5 @@
-//! `access`: URLs by which a laptop, a phone or another machine uses the store.
+//! `solder access`: creates, lists and revokes the access tokens that let a laptop, a phone or another machine use the
+//! store.
 
 use std::{io::IsTerminal as _, time::Duration};
 
@@ -40,7 +41,7 @@ pub(super) enum Command {
 pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
     match command {
         Command::New { name, read_only, prefix, ttl } => {
-            // A variable of a script that is empty by mistake.
+            // An empty prefix is probably an unset variable in a script.
             if prefix.as_ref().is_some_and(String::is_empty) {
                 return Err(Failure::bad_arguments(
                     "--prefix is empty, so the access would have no limits: leave --prefix out if it is for all keys",
@@ -70,8 +71,8 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
     Ok(())
 }
 
-/// Printed to standard error, so that standard output has only the URL for `solder login`. `page`: empty if the board is of an older
-/// build.
+/// Explains how to use a new token. Prints to standard error, so that standard output has only the URL for
+/// `solder login`. `page` is the sign-in URL for the web UI, and is empty if the board runs an older version.
 fn advise(name: &str, page: &str) {
     if !page.is_empty() {
         let code = if std::io::stderr().is_terminal() { qr::code(page) } else { None };
@@ -88,7 +89,7 @@ fn advise(name: &str, page: &str) {
     );
 }
 
-/// What the end of an access does not end.
+/// Warns about what outlives a revoked token: wires that keep working, and boards that still accept the token.
 fn advise_after(revoked: &AccessEndResponse, are_wires_removed: bool) {
     if !are_wires_removed && !revoked.wires.is_empty() {
         let wires = revoked.wires.iter();
@@ -107,7 +108,7 @@ fn advise_after(revoked: &AccessEndResponse, are_wires_removed: bool) {
     }
 }
 
-/// The row of a list.
+/// Formats a token as a row of `solder access list`.
 pub(super) fn row(access: &AccessStatus) -> Row {
     let keys = match &*String::from_utf8_lossy(&access.prefix) {
         "" => "all keys".to_owned(),

@@ -1,11 +1,12 @@
-//! `solder render @FILE` and `solder mirror @FILE`: arguments from a file, as the package's units give them.
+//! `solder render @FILE` and `solder mirror @FILE`: reads a command's arguments from a file. The packaged systemd units
+//! pass their arguments this way.
 
 use std::{ffi::OsString, fs};
 
 use super::{Failure, go};
 use crate::input;
 
-/// Replaces `@FILE` behind the command's name by the words of that file. `arguments` begin with the program.
+/// Replaces an `@FILE` that follows the command name with the words in that file. `arguments[0]` is the program name.
 pub(super) fn expand(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
     let [_, command, file, ..] = &arguments[..] else { return Ok(arguments) };
     let path = file.to_str().and_then(|file| file.strip_prefix('@'));
@@ -59,7 +60,8 @@ fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// Finds the name of the command after the leading flags. Unless `is_expected`, a word that may be a flag's value does not count.
+/// Finds the name of the command after the leading flags. Unless `is_expected`, a word that may be a flag's value does
+/// not count.
 fn command_index(words: &[String], command: &str, is_expected: bool) -> Option<usize> {
     let may_be_value =
         |index: usize| index > 0 && words[index - 1].starts_with('-') && !words[index - 1].contains('=');

@@ -1,4 +1,4 @@
-//! Pauses: growing ones between attempts, and random ones that spread boards out.
+//! Delays for long-running commands: backoff between retries, and random jitter so that boards do not all act at once.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ pub(super) const RECONNECT: Backoff = Backoff::new(Duration::from_millis(100), D
 /// For a user's command that fails. Each attempt may write to the disk or disturb a program.
 pub(super) const RERUN: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
-/// A random part of `--splay`.
+/// Returns a random delay between zero and `--splay`.
 pub(super) fn chance(splay: Option<Duration>) -> Duration {
     splay.unwrap_or_default().mul_f64(fastrand::f64())
 }

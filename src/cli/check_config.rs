@@ -1,4 +1,4 @@
-//! `solder check-config`.
+//! `solder check-config`: validates the server's configuration and prints the resulting settings.
 
 use std::io::{self, Write as _};
 
@@ -13,8 +13,8 @@ pub(super) fn run(flags: &Flags) -> Result<(), String> {
     io::stdout().write_all(text.as_bytes()).map_err(|error| format!("cannot write the result: {error}"))
 }
 
-/// What the devices of the settings need and this machine does not have, as comments behind the settings. It is no error: the server
-/// starts as well, and the settings may be for another machine.
+/// Lists the hardware that the configured devices need but this machine lacks, as comments to print after the settings.
+/// Missing hardware is only a warning: the server starts anyway, and the config may be meant for another machine.
 #[cfg(feature = "gpio")]
 fn hardware(flags: &Flags, surroundings: &config::Surroundings) -> Result<String, String> {
     let settings = config::resolve(flags, surroundings)?;

@@ -1,4 +1,4 @@
-//! A command that runs as a part of this one.
+//! Runs a user's command as a child process and forwards termination signals to it.
 
 use std::{
     future::pending,
@@ -13,7 +13,8 @@ use rustix::process::{Pid, kill_process, set_parent_process_death_signal};
 
 use super::{Failure, go};
 
-/// Starts a command. Returns its id, and what waits for its end: until then, it passes on the signals that end this process.
+/// Spawns `command`. Returns its PID and a future that waits for it to exit. While waiting, the future sends the child
+/// SIGTERM whenever this process receives SIGTERM or SIGHUP.
 pub(super) fn start<'a>(
     command: &mut Command,
     signals: &'a mut Signals,
@@ -26,7 +27,7 @@ pub(super) fn start<'a>(
     let waiting = smol::unblock(move || child.wait());
     let passing_on = async move {
         while let Some(signal) = signals.next().await {
-            // A terminal sends its own to the command as well.
+            // SIGINT is not forwarded, because the terminal already sends it to the child.
             if let Ok(Signal::Term | Signal::Hup) = signal {
                 end(id);
             }
@@ -36,14 +37,15 @@ pub(super) fn start<'a>(
     Ok((id, or(waiting, passing_on)))
 }
 
-/// Tells a command to end. It may have ended already.
+/// Sends SIGTERM to the child, which may already have exited.
 pub(super) fn end(id: Option<Pid>) {
     if let Some(id) = id {
         let _ = kill_process(id, rustix::process::Signal::TERM);
     }
 }
 
-/// Catches the signals that stop this process. A signal that the caller has ignored, as `nohup` does, stays ignored, also in children.
+/// Catches the signals that stop this process. A signal that the caller has ignored, as `nohup` does, stays ignored,
+/// also in children.
 pub(super) fn stop_signals() -> Result<Signals, Failure> {
     Signals::new([Signal::Int, Signal::Term, Signal::Hup].into_iter().filter(|signal| !is_ignored(*signal)))
         .map_err(Failure::error)
@@ -59,7 +61,7 @@ fn is_ignored(signal: Signal) -> bool {
     }
 }
 
-/// The command is killed if this process is. It must be started by the main thread.
+/// Makes the kernel kill the child when this process dies. The child must be spawned from the main thread.
 #[allow(unsafe_code)]
 pub(super) fn dies_with_parent(command: &mut Command) {
     let ask = || Ok(set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?);

@@ -1,4 +1,5 @@
-//! The commands that talk to a cluster: `solder get`, or all commands where the binary is called `etcdctl`.
+//! Defines and dispatches the client commands, such as `solder get`. When the binary is invoked as `etcdctl`, these are
+//! its only commands.
 
 use clap::Subcommand;
 
@@ -120,7 +121,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    /// The other commands only read and write files.
+    /// Whether the command contacts a server. The other commands at most read and write local files.
     fn asks_server(&self) -> bool {
         match self {
             Command::Snapshot(command) => matches!(command, snapshot::Command::Save { data_dir: None, .. }),

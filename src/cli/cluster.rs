@@ -1,4 +1,5 @@
-//! `alarm`, `move-leader`, `compaction`, `version`, and `cluster` for the cluster's settings.
+//! Small cluster-wide commands: `alarm`, `move-leader`, `compaction`, `version`, and `cluster` for the cluster
+//! settings.
 
 use std::ops::RangeInclusive;
 
@@ -78,7 +79,7 @@ pub(super) async fn alarm(command: Alarm, session: &Session) -> Result<(), Failu
     session.print(&Answer::Alarms(&response))
 }
 
-/// The alarms on which the cluster has agreed, or, without a leader, those that the asked board knows.
+/// Returns the cluster's alarms. Without a leader, falls back to the local view of the board that responds.
 async fn alarms(session: &Session) -> Result<AlarmResponse, Failure> {
     match session.client.impatient().alarm(&AlarmRequest::default()).await {
         Ok(response) => Ok(response),
@@ -100,7 +101,7 @@ fn alarm_of(error: &str) -> Option<AlarmMember> {
     Some(AlarmMember { member_id: member.parse().ok()?, alarm })
 }
 
-/// One by one, as etcd's client does.
+/// Clears the alarms one by one, as etcd's client does.
 async fn disarm(session: &Session) -> Result<AlarmResponse, Failure> {
     let mut disarmed = AlarmResponse::default();
     for AlarmMember { member_id, alarm } in session.client.alarm(&AlarmRequest::default()).await?.alarms {
@@ -135,7 +136,7 @@ fn milliseconds(text: &str) -> Result<u32, String> {
     fits.ok_or_else(|| format!("it can be 1 to {} ms", limits::ELECTION_MS_MAX))
 }
 
-/// Whole seconds.
+/// Parses `--replace-after` into whole seconds.
 fn seconds(text: &str) -> Result<u32, String> {
     const FITS: RangeInclusive<u32> = limits::REPLACE_AFTER_S_MIN..=limits::REPLACE_AFTER_S_MAX;
     let seconds = values::time(text)?.as_secs();
@@ -143,7 +144,7 @@ fn seconds(text: &str) -> Result<u32, String> {
     fits.ok_or_else(|| format!("it can be {} s to {} days", FITS.start(), FITS.end() / 86_400))
 }
 
-/// Asks the leader itself, whichever of the endpoints that is.
+/// Finds the leader among the endpoints and sends it the transfer request.
 pub(super) async fn move_leader(arguments: MoveLeader, session: &Session) -> Result<(), Failure> {
     let as_etcdctl = session.as_etcdctl;
     const MISSING: &str = "move-leader command needs 1 argument";
@@ -177,11 +178,11 @@ pub(super) async fn move_leader(arguments: MoveLeader, session: &Session) -> Res
         return Err(error.into());
     }
     let failure = Failure::bad_arguments(format_args!("no leader endpoint given at [{endpoints}]{hint}"));
-    // etcdctl asks nothing more.
+    // In etcdctl mode, send no further requests to diagnose the failure.
     Err(Failure { is_unanswered: !as_etcdctl, ..failure })
 }
 
-/// The address at which the leader can be asked.
+/// Returns a suffix for an error message that names the leader and its client URLs. Empty if the leader is unknown.
 async fn leader_hint(session: &Session) -> String {
     let Ok(status) = session.client.status().await else { return String::new() };
     let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
@@ -203,7 +204,7 @@ pub(super) async fn compaction(arguments: Compaction, session: &Session) -> Resu
     say(format_args!("compacted revision {revision}"))
 }
 
-/// Scripts that call this binary etcdctl look for etcdctl's own line.
+/// Prints the version. Scripts that invoke this binary as `etcdctl` expect etcdctl's version line.
 pub(super) fn version(as_etcdctl: bool) {
     let mut output = Output::new();
     if as_etcdctl {

@@ -1,4 +1,4 @@
-//! `--if-absent`, `--if-value`, `--if-rev`, `--if-locked`: makes a conditional change, as a transaction.
+//! Conditional writes: turns `--if-absent`, `--if-value`, `--if-rev` and `--if-locked` into a transaction.
 
 use std::ffi::OsString;
 
@@ -29,7 +29,7 @@ pub(super) struct HeldLock {
 }
 
 impl HeldLock {
-    /// As `solder lock` tells it to its command.
+    /// Reads the lock from the environment variables that `solder lock` sets for its child command.
     pub(super) fn from_environment() -> Result<HeldLock, Failure> {
         let key = std::env::var_os(lock::KEY).map(|key| bytes(&key));
         let revision = std::env::var(lock::REVISION).ok().and_then(|text| text.parse().ok());
@@ -43,7 +43,7 @@ impl HeldLock {
         })
     }
 
-    /// `found`: what there is under its key.
+    /// Whether the lock's key was deleted or recreated. `found` is the result of reading that key.
     fn is_lost(&self, found: Option<&ResponseOp>) -> bool {
         let Some(ResponseOp::Range(found)) = found else { return false };
         found.kvs.first().is_none_or(|kv| kv.create_revision != self.revision)
@@ -62,7 +62,7 @@ impl Condition {
     }
 }
 
-/// Carries out an operation, or reports why the condition does not hold.
+/// Runs `operation` if the condition holds. Otherwise returns an error that says why the condition failed.
 pub(super) async fn txn(
     condition: &Condition,
     operation: RequestOp,

@@ -1,4 +1,4 @@
-//! `del KEY [RANGE_END]`, with `--if-value` and `--if-rev`, which etcdctl does not have.
+//! `del KEY [RANGE_END]`: deletes keys. Adds `--if-value` and `--if-rev`, which etcdctl does not have.
 
 use std::{
     ffi::OsString,
@@ -68,7 +68,8 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     session.print(&Answer::Delete(&DeleteRangeResponse { header: response.header, ..deleted }))
 }
 
-/// `del "$PREFIX" --prefix` deletes everything if the variable is empty. Scripts without a terminal are not asked.
+/// Asks for confirmation before deleting all keys, which `del "$PREFIX" --prefix` does if the variable is empty.
+/// Does not prompt unless standard input is a terminal.
 async fn ask_about_all(request: &DeleteRangeRequest, session: &Session) -> Result<(), Failure> {
     let KeyRange { key, range_end } = KeyRange::all();
     if (&request.key, &request.range_end) != (&key, &range_end) || !io::stdin().is_terminal() {

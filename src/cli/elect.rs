@@ -1,4 +1,4 @@
-//! `elect NAME VALUE`: takes part in an election, and leads until it is stopped. `elect --listen NAME` prints the leaders.
+//! `elect NAME VALUE` campaigns in an election and leads until it is stopped. `elect --listen NAME` prints each leader.
 
 use std::{ffi::OsString, time::Duration};
 
@@ -41,7 +41,7 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         (Some(value), false) => {
             with_turn(session, &name, bytes(&value), (ttl, None), async |held, lost, signals| {
                 session.print(&Answer::Get(&held))?;
-                // A third line, after those of etcdctl: the fencing revision.
+                // Print the fencing revision after the two lines that etcdctl prints.
                 if session.style.format == Format::Simple && !session.as_etcdctl {
                     Output::new().line(held.kvs.first().map_or(0, |kv| kv.create_revision));
                 }

@@ -1,4 +1,4 @@
-//! `endpoint health|status|hashkv`, and `defrag`: requests to each endpoint by itself.
+//! `endpoint health|status|hashkv` and `defrag`: commands that send a separate request to each endpoint.
 
 use std::{
     path::{Path, PathBuf},
@@ -99,7 +99,7 @@ fn defrag_offline(dir: &Path) -> Result<(), Failure> {
 }
 
 async fn health(targets: &[Target], session: &Session) -> Result<(), Failure> {
-    // One that does not answer takes long.
+    // Check all endpoints concurrently, because an unresponsive endpoint takes long to time out.
     let all = join_all(targets.iter().map(|target| check(session.client.of(&target.endpoint), target))).await;
     session.print(&Answer::Health(&all))?;
     for Health { endpoint, trouble, .. } in all.iter().filter(|_| session.style.format == Format::Simple) {
@@ -122,7 +122,7 @@ async fn health(targets: &[Target], session: &Session) -> Result<(), Failure> {
     }
 }
 
-/// gRPC's PERMISSION_DENIED: the cluster had to agree to say this, so it is healthy.
+/// gRPC's PERMISSION_DENIED. This response required consensus, so it counts as healthy.
 const PERMISSION_DENIED: u32 = 7;
 
 async fn check(client: Client, target: &Target) -> Health {
@@ -148,7 +148,7 @@ async fn check(client: Client, target: &Target) -> Health {
     Health { endpoint: target.endpoint.to_string(), took, trouble }
 }
 
-/// Why a cluster accepts reads and no writes: some of the boards that found it are still missing.
+/// Returns the reason if the cluster accepts reads but no writes because it still waits for its founding boards.
 async fn founding(client: &Client) -> Option<String> {
     let conditions = client.conditions().await.ok()?;
     conditions.iter().find(|condition| condition.is(FORMING)).map(ToString::to_string)
@@ -165,7 +165,8 @@ async fn alarms(client: &Client) -> Result<(), String> {
     }
 }
 
-/// Asks one after the other, and tells why there is no answer. Returns the last error of a member that was asked, too.
+/// Queries the targets in turn and prints each failure. Returns the responses, and the last error from a request that
+/// was actually sent.
 async fn one_by_one<T>(
     targets: &[Target],
     session: &Session,

@@ -1,4 +1,4 @@
-//! How a failed command ends.
+//! The error type of the CLI: a message and an etcdctl-compatible exit status.
 
 use std::{fmt, io, path::Path};
 
@@ -20,12 +20,13 @@ pub(super) enum Status {
     BadArguments = 128,
 }
 
-/// One line for standard error, and the exit status. Without a line, the reason was printed already.
+/// A failed command: a message for standard error and an exit status. `line` is `None` if the error was already
+/// printed.
 #[derive(Clone, Debug)]
 pub(super) struct Failure {
     pub(super) status: Status,
     pub(super) line: Option<String>,
-    /// A member was asked, and the state of the cluster may be why there is no answer: `Client::why` can find out.
+    /// A request was sent, and the state of the cluster may explain why it failed. `Client::why` can diagnose that.
     pub(super) is_unanswered: bool,
 }
 
@@ -34,7 +35,7 @@ impl Failure {
         Failure { status, line: Some(format!("Error: {line}")), is_unanswered: false }
     }
 
-    /// An error of a command that is not a client has the same prefix as the daemon's.
+    /// An error from a non-client command. It has the same `solder:` prefix as the server's errors.
     pub(super) fn daemon(line: String) -> Failure {
         let line = Some(with_names(format!("solder: {line}")));
         Failure { status: Status::Error, line, is_unanswered: false }
@@ -52,15 +53,15 @@ impl Failure {
         Failure::error(format_args!("{}: {error}", path.display()))
     }
 
-    /// A call has failed; `told` puts the reason into etcdctl's words. If no member was reached, the message says what helps
-    /// instead.
+    /// Converts a failed request. `told` formats the error in etcdctl's wording. If the connection itself failed, the
+    /// message gives troubleshooting advice instead.
     pub(super) fn call(
         status: Status,
         error: &ClientError,
         told: impl FnOnce(&ClientError) -> String,
     ) -> Failure {
         let advice = match error {
-            // A server is there, and says or shows what is wrong.
+            // A server responded, and the certificate error already explains the problem.
             ClientError::Unreachable(tried) if tried.iter().any(|(_, why)| why.contains("certificate")) => {
                 return Failure::new(status, error);
             }
@@ -78,13 +79,13 @@ impl Failure {
         Failure::new(status, format_args!("{error}: {advice}"))
     }
 
-    /// The line, for a message that goes on.
+    /// Returns the message without its `Error: ` prefix, for use inside another message.
     pub(super) fn reason(self) -> String {
         let line = self.line.unwrap_or_default();
         line.strip_prefix("Error: ").map_or(line.clone(), str::to_owned)
     }
 
-    /// Appends the reason why the cluster has not answered.
+    /// Appends the reason why the cluster did not respond.
     pub(super) fn because(self, why: &str) -> Failure {
         Failure { line: self.line.map(|line| explained(&line, why)), ..self }
     }
@@ -93,13 +94,14 @@ impl Failure {
         self.line.as_deref().is_some_and(lacks_voters)
     }
 
-    /// Where no voter is missing: etcd changes no members until all have been connected for 5 seconds.
+    /// Explains an "unhealthy cluster" error when no voter is missing. etcd rejects membership changes until all voters
+    /// have been connected for 5 seconds.
     pub(super) fn early(&self) -> Option<String> {
         let is_early = self.line.as_ref()?.ends_with(&Error::UnhealthyCluster.to_string());
         is_early.then(|| "the voters have been connected for a few seconds only: try again in 5 s".to_owned())
     }
 
-    /// Ends without another message.
+    /// Exits with `status` without printing anything.
     pub(super) fn silent(status: Status) -> Failure {
         Failure { status, line: None, is_unanswered: false }
     }
@@ -110,10 +112,10 @@ pub(super) fn lacks_login(error: &ClientError) -> bool {
     error.to_string().starts_with(&AuthError::UserNameEmpty.to_string())
 }
 
-/// Can another question to the cluster explain this error?
+/// Whether a diagnostic request to the cluster could explain this error.
 pub(super) fn is_unanswered(error: &ClientError) -> bool {
     match error {
-        // A learner refuses because it is a learner: there is nothing more to explain.
+        // A learner's rejection needs no further explanation.
         ClientError::Refused { message, .. } if *message == Error::IsLearner.to_string() => false,
         // The error of a member that had to wait for a leader or for other members.
         ClientError::Refused { code, message } => {
@@ -127,7 +129,7 @@ pub(super) fn is_unanswered(error: &ClientError) -> bool {
     }
 }
 
-/// gRPC's code.
+/// The gRPC status code.
 const DEADLINE_EXCEEDED: u32 = 4;
 
 impl From<String> for Failure {

@@ -1,5 +1,5 @@
-//! Flags with typographic dashes, and differences between etcdctl's flags and ours: `--prefix=true`, environment variables, flags
-//! that Solder does not have.
+//! Command-line compatibility: fixes typographic dashes, and handles the differences between etcdctl and Solder. These
+//! are `--prefix=true`, the names of environment variables, and flags and commands that Solder does not have.
 
 use std::{collections::BTreeSet, ffi::OsString, os::unix::ffi::OsStrExt as _};
 
@@ -35,12 +35,12 @@ const MISSING_COMMANDS: [(&str, &str); 3] = [
     ("downgrade", "there is nothing to prepare for it"),
 ];
 
-/// Why a command of etcdctl does not exist here.
+/// Returns advice if `name` is an etcdctl command that Solder does not have.
 pub(super) fn missing_command(name: &str) -> Option<&'static str> {
     reason(&MISSING_COMMANDS, name)
 }
 
-/// Why a flag of etcdctl does not exist here.
+/// Returns advice if `flag` is an etcdctl flag that Solder does not have.
 pub(super) fn missing(flag: &str) -> Option<&'static str> {
     reason(&MISSING, flag.split('=').next().unwrap_or(flag))
 }
@@ -49,9 +49,9 @@ fn reason(missing: &[(&str, &'static str)], name: &str) -> Option<&'static str> 
     missing.iter().find(|(known, _)| *known == name).map(|(_, reason)| *reason)
 }
 
-/// Replaces the dashes that editors and chat programs put before a flag: `—prefix` becomes `--prefix`. Taken as a value,
-/// `del a —prefix` would delete the range from `a` to `—prefix`. Only names of flags of `command` are changed, and nothing after
-/// `--`.
+/// Replaces the dashes that editors and chat programs put before a flag: `—prefix` becomes `--prefix`. Taken as a
+/// value, `del a —prefix` would delete the range from `a` to `—prefix`. Only names of flags of `command` are changed,
+/// and nothing after `--`.
 pub(super) fn plain_dashes(arguments: impl Iterator<Item = OsString>, command: &Command) -> Vec<OsString> {
     let mut names = BTreeSet::new();
     collect(command, &mut names, |_| true);
@@ -97,7 +97,7 @@ fn collect(command: &Command, names: &mut BTreeSet<String>, is_wanted: fn(&Arg) 
     command.get_subcommands().for_each(|inner| collect(inner, names, is_wanted));
 }
 
-/// Lets the flags be read from ETCDCTL_… rather than SOLDER_….
+/// Makes the flags read `ETCDCTL_*` environment variables instead of `SOLDER_*`.
 pub(super) fn etcdctl_environment(command: Command) -> Command {
     command.mut_args(|argument| {
         let name = argument.get_env().and_then(|name| name.to_str()?.strip_prefix("SOLDER_"));

@@ -1,4 +1,4 @@
-//! `get KEY [RANGE_END]`.
+//! `get KEY [RANGE_END]`: reads a key or a range of keys.
 
 use std::ffi::OsString;
 
@@ -138,7 +138,7 @@ fn sorting(order: &str, target: &str) -> Result<(SortOrder, SortTarget), Failure
     Ok((sort_order, sort_target))
 }
 
-/// The range of `get` and `del`.
+/// Builds the key range from the arguments of `get` or `del`.
 pub(super) fn range(
     command: &str,
     key: &Option<OsString>,

@@ -33,13 +33,14 @@ fn quote_char(out: &mut String, char: char) {
     };
 }
 
-/// Rust escapes characters that cannot be printed. It escapes combining marks only at the start, so one letter is put before
-/// them.
+/// Uses `escape_debug`, which escapes unprintable characters. It also escapes a combining mark at the start of a
+/// string, so the character is tested after a letter.
 fn is_printable(char: char) -> bool {
     char == '\'' || (' '..='~').contains(&char) || format!("a{char}").escape_debug().nth(1) == Some(char)
 }
 
-/// Parses a text in double quotes or back quotes at the start of `input`. Returns it without quotes and escapes, and the rest.
+/// Parses a text in double quotes or back quotes at the start of `input`. Returns it without quotes and escapes, and
+/// the rest.
 pub(super) fn unquote(input: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     if let Some(raw) = input.strip_prefix(b"`") {
         let end = raw.iter().position(|byte| *byte == b'`')?;
@@ -134,7 +135,7 @@ pub(super) fn size(bytes: u64) -> String {
     }
 }
 
-/// How a command has ended.
+/// Describes how a process exited.
 pub(super) fn exit(status: ExitStatus) -> String {
     match status.code() {
         Some(code) => format!("exit status {code}"),
@@ -142,7 +143,7 @@ pub(super) fn exit(status: ExitStatus) -> String {
     }
 }
 
-/// A whole number, or etcdctl's error message.
+/// Parses an integer. The error has etcdctl's wording.
 pub(super) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
     i64::from_str_radix(text, radix).map_err(|error| complaint("ParseInt", text, error.kind()))
 }

@@ -1,4 +1,4 @@
-//! Output that is derived from the commands themselves: grouped help, completions, man pages.
+//! Generates grouped help, shell completions and man pages from the command definitions.
 
 use std::path::PathBuf;
 
@@ -27,7 +27,8 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Other", &["version", "completion", "man", "help"]),
 ];
 
-/// What a shell offers behind flags whose values are read as settings: in any letter case, and some with others than these.
+/// Completion candidates for flags that clap treats as plain strings. The real parsers ignore case, and some accept
+/// more values than these.
 const VALUES: [(&str, &[&str]); 5] = [
     ("write-out", &["simple", "json", "table", "fields"]),
     ("log-level", &["debug", "info", "warn", "error", "panic", "fatal"]),
@@ -78,7 +79,7 @@ pub(super) fn completion(arguments: &Completion, command: Command) {
     Output::new().bytes(&script);
 }
 
-/// Only for scripts of completions: such a command would refuse all other values.
+/// Adds completion candidates. Use the result only to generate completions: it would reject all other values.
 fn with_values(command: Command) -> Command {
     command.mut_args(offer).mut_subcommands(with_values)
 }

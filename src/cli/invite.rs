@@ -1,4 +1,4 @@
-//! `invite`: makes URLs by which boards join the cluster.
+//! `solder invite`: creates, lists and revokes the invite URLs that let boards join the cluster.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     Ok(())
 }
 
-/// Printed to standard error, so that standard output has only the URL.
+/// Explains how to use a new invitation. Prints to standard error, so that standard output has only the URL.
 fn advise(request: &InviteRequest, response: &InviteResponse) {
     let boards = match request.uses {
         0 => "any number of boards".to_owned(),
@@ -91,7 +91,7 @@ fn advise(request: &InviteRequest, response: &InviteResponse) {
     }
 }
 
-/// Accepts the whole URL as well.
+/// Extracts the invitation ID from `text`, which is either the ID or a whole invite URL.
 fn id_in(text: &str) -> String {
     let url = input::plain_url(text);
     let path = url.split('#').next().unwrap_or_default().trim_end_matches('/');
@@ -117,7 +117,7 @@ pub(super) fn about(seconds: i64) -> String {
     }
 }
 
-/// The row of a list.
+/// Formats an invitation as a row of `solder invite --list`.
 pub(super) fn row(invite: &InviteStatus) -> Row {
     let uses = match invite.uses {
         0 => invite.used.to_string(),

@@ -1,4 +1,4 @@
-//! `lease grant|revoke|timetolive|list|keep-alive`.
+//! `lease grant|revoke|timetolive|list|keep-alive`: manages leases, with etcdctl's messages and exit statuses.
 
 use clap::Subcommand;
 
@@ -67,7 +67,7 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
     }
 }
 
-/// Called `etcdctl`, the command sends the same values to the server, and has the same error messages.
+/// Parses a TTL into seconds. In etcdctl mode, negative numbers are passed on and errors have etcdctl's wording.
 fn ttl_s(ttl: Option<String>, as_etcdctl: bool) -> Result<i64, Failure> {
     let ttl = ttl.ok_or_else(|| Failure::bad_arguments("lease grant command needs TTL argument"))?;
     let number = go::parse_int(&ttl, 10);

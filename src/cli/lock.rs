@@ -39,11 +39,11 @@ pub(super) struct Arguments {
     command: Vec<OsString>,
 }
 
-/// The variables by which a command knows the lock that is held for it.
+/// The environment variables that tell the child command which lock is held for it.
 pub(super) const KEY: &str = "SOLDER_LOCK_KEY";
 pub(super) const REVISION: &str = "SOLDER_LOCK_REVISION";
 
-/// The end of a turn for another reason than the command's own.
+/// A future that resolves when the lock or leadership is lost, as opposed to released by this process.
 pub(super) type Lost<'a> = Pin<&'a mut dyn Future<Output = ClientError>>;
 
 pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
@@ -62,8 +62,8 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     .and_then(|status| status.map_or(Ok(()), told))
 }
 
-/// Waits for a turn, uses it, and gives it back at once, however its use ends. The times: how long it lasts if this process is
-/// gone, and how long to wait.
+/// Acquires a lock or leadership, runs `usage`, and releases it immediately, whether or not `usage` succeeds.
+/// `ttl` is how long it stays held if this process dies. `longest_wait` limits the wait to acquire it.
 pub(super) async fn with_turn<T>(
     session: &Session,
     name: &OsString,
@@ -86,7 +86,8 @@ pub(super) async fn with_turn<T>(
         Err(failure) => Err(failure),
     };
     drop(lost);
-    // The lease ends by itself now. The end of this process tells that others can have their turn, so it must not be late.
+    // The lease will expire anyway, so skip the release. Callers take the exit of this process to mean that the lock is
+    // no longer held, so the exit must not be delayed.
     if is_lost.get() {
         return done;
     }
@@ -97,10 +98,10 @@ pub(super) async fn with_turn<T>(
     done
 }
 
-/// The pause before a cluster without a leader is asked again.
+/// The delay between retries while the cluster has no leader.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Takes a place in the queue. A caller that is ready to wait also waits for a cluster that cannot serve it yet.
+/// Joins the queue of waiters. If `longest_wait` is set, retries transient errors for that long.
 async fn begin<'a>(
     session: &'a Session,
     name: &OsString,
@@ -130,19 +131,19 @@ async fn late<T>(name: &OsString, longest_wait: Option<Duration>) -> Result<T, F
     Err(Failure::error(format_args!("did not get the lock {name} within {time}")))
 }
 
-/// With etcdctl's message for a command that is stopped while it waits.
+/// Waits for a stop signal, then fails with the message that etcdctl prints when it is interrupted while waiting.
 async fn canceled<T>(signals: &mut Signals) -> Result<T, Failure> {
     stopped(signals).await?;
     Err(Failure::error("context canceled"))
 }
 
-/// Returns when the command is stopped.
+/// Waits for a stop signal.
 pub(super) async fn stopped(signals: &mut Signals) -> Result<(), Failure> {
     signals.next().await;
     Ok(())
 }
 
-/// The same, unless the turn is lost before.
+/// Waits for a stop signal. Fails if the lock or leadership is lost first.
 pub(super) async fn hold(lost: Lost<'_>, signals: &mut Signals) -> Result<(), Failure> {
     let lost = async {
         let error = lost.await;
@@ -153,7 +154,7 @@ pub(super) async fn hold(lost: Lost<'_>, signals: &mut Signals) -> Result<(), Fa
     or(stopped(signals), lost).await
 }
 
-/// Prints the key as `get` does. Where etcdctl's `lock` prints an empty value, there is the fencing revision.
+/// Prints the lock's key as `get` does. Prints the fencing revision where etcdctl's `lock` prints an empty value.
 fn show(held: &RangeResponse, session: &Session) -> Result<(), Failure> {
     match held.kvs.first() {
         Some(kv) if session.style.format == Format::Simple && !session.as_etcdctl => {
@@ -166,7 +167,7 @@ fn show(held: &RangeResponse, session: &Session) -> Result<(), Failure> {
     }
 }
 
-/// Runs the command to its end. If the lock is lost meanwhile, the command is told to end, because others may have it now.
+/// Runs the command until it exits. Sends it SIGTERM if the lock is lost, because another client may now hold the lock.
 async fn execute(
     words: &[OsString],
     held: &RangeResponse,
@@ -203,7 +204,7 @@ fn command(words: &[OsString], held: &RangeResponse) -> Command {
     command
 }
 
-/// Ends with the command's exit status, as etcdctl does.
+/// Exits with the child command's status, as etcdctl does.
 fn told(status: ExitStatus) -> Result<(), Failure> {
     if status.success() {
         return Ok(());
@@ -212,5 +213,5 @@ fn told(status: ExitStatus) -> Result<(), Failure> {
     std::process::exit(status.code().unwrap_or(KILLED))
 }
 
-/// etcdctl's exit status if a signal has ended the command.
+/// etcdctl's exit status when the child command was killed by a signal.
 const KILLED: i32 = 255;

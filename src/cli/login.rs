@@ -1,8 +1,8 @@
-//! `login` and `logout`: the access with which commands on this machine use a cluster.
+//! `login` and `logout`: save and delete the access token that commands on this machine use to reach a cluster.
 //!
 //! ```text
 //!   ~/.config/solder/   0700
-//!     login.toml        0600   boards with their keys, name, secret, fingerprint of the CA
+//!     login.toml        0600   board addresses and key hashes, token name and secret, CA fingerprint
 //!     ca.crt                   the CA's certificate, for curl and other programs
 //! ```
 
@@ -29,10 +29,10 @@ use crate::{
     types::from_hex,
 };
 
-/// More boards make no command more likely to succeed.
+/// The maximum number of saved addresses. More would not make a command more likely to succeed.
 const BOARDS_MAX: usize = 8;
 
-/// So many of them are host names, if there are any: they stay right when all addresses change.
+/// Up to this many of the saved addresses are host names, which stay valid when all IP addresses change.
 const NAMES_MAX: usize = 3;
 
 const ABOUT: &str = "# Made by `solder login`. Keep it secret: anyone who has it can use the cluster.\n";
@@ -47,27 +47,27 @@ pub(super) struct Arguments {
     forget_boards: bool,
 }
 
-/// The file.
+/// The contents of `login.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Login {
     /// `host:port` of the boards.
     boards: Vec<String>,
-    /// As `solder access new` has printed it, but for the hosts.
+    /// The part after `/access/` of the URL that `solder access new` printed.
     access: String,
-    /// SHA-256 of the keys with which the boards serve https, in hexadecimal. No other server gets the secret: a board that was removed, or
-    /// stolen, keeps its certificate. Empty: any that the CA has signed, because some board has an older build and does not publish its
-    /// key.
+    /// Hex SHA-256 hashes of the boards' HTTPS keys. The secret is sent only to servers with one of these keys, because
+    /// a removed or stolen board keeps its certificate. If empty, any certificate signed by the CA is trusted. That
+    /// happens when a board runs an older version, which does not publish its key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     keys: Vec<String>,
 }
 
 impl Login {
-    /// `None`: there is no login on this machine. Errors: the file cannot be used.
+    /// Loads the saved login, or returns `None` if there is none. Fails if the file is unusable.
     pub(super) fn find() -> Result<Option<Login>, Failure> {
         let Some(path) = folder().map(|folder| folder.join("login.toml")) else { return Ok(None) };
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            // Another user's, as after `su`: it is not meant for this one.
+            // The file belongs to another user, for example after `su`. Ignore it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(None),
             text => text.map_err(|error| Failure::of_file(&path, &error))?,
         };
@@ -89,8 +89,8 @@ impl Login {
         AccessUrl::parse(&format!("https://{}/access/{}", self.boards.join(","), self.access))
     }
 
-    /// Learns which boards serve https now, and forgets those that were removed. If the list cannot be had or kept, the boards known before
-    /// are still right.
+    /// Updates the saved list of boards, and stops trusting removed boards. Errors are ignored, because the old list is
+    /// still usable.
     pub(super) async fn refresh(self, client: &Client) {
         let Some(path) = folder().map(|folder| folder.join("login.toml")) else { return };
         if let Ok(list) = client.known_members().await {
@@ -108,7 +108,7 @@ impl Login {
         let mut told: Vec<String> = told.map(|member| member.https_key.clone()).collect();
         told.sort_unstable();
         let is_whole = list.members.iter().filter(serves).all(|member| !member.https_key.is_empty());
-        // Once all boards have told their keys, one without a key is new, and tells it soon.
+        // If all boards have published keys before, a board without one is new and will publish its key soon.
         let learns = !told.is_empty() && (is_whole || !self.keys.is_empty());
         Login { boards: boards(list, &self.boards), keys: if learns { told } else { self.keys }, ..self }
     }
@@ -117,7 +117,7 @@ impl Login {
         format!("{ABOUT}{}", toml::to_string(self).expect("it is text"))
     }
 
-    /// What https endpoints of this cluster need.
+    /// The TLS trust settings and credentials for this cluster's HTTPS endpoints.
     pub(super) fn security(&self) -> Result<Security, String> {
         let url = self.url()?;
         let keys: Option<Vec<[u8; 32]>> = self.keys.iter().map(|key| from_hex(key)).collect();
@@ -127,7 +127,7 @@ impl Login {
         }
     }
 
-    /// The boards, ready to be asked.
+    /// The saved boards as endpoints, with TLS settings and credentials.
     pub(super) fn endpoints(&self) -> Result<Vec<Endpoint>, String> {
         secured(&self.url()?, self.security()?)
     }
@@ -148,7 +148,7 @@ impl Login {
     }
 }
 
-/// The endpoints of an access URL, with its secret and the CA that they must have.
+/// The endpoints in an access URL, configured with its secret and its pinned CA.
 pub(super) fn endpoints(url: &AccessUrl) -> Result<Vec<Endpoint>, String> {
     secured(url, security(url)?)
 }
@@ -173,7 +173,7 @@ fn folder() -> Option<PathBuf> {
     Some(set.or_else(|| Some(input::home()?.join(".config")))?.join("solder"))
 }
 
-/// Asks the boards again as after a login with the same URL.
+/// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login would.
 fn forget_boards(globals: &Globals) -> Result<(), Failure> {
     let login =
         Login::find()?.ok_or_else(|| Failure::error("this machine has no access: run `solder login`"))?;
@@ -212,7 +212,7 @@ pub(super) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure
     Ok(())
 }
 
-/// The members of the cluster, and its CA certificate.
+/// Fetches the cluster's members and its CA certificate.
 async fn ask(url: &AccessUrl, globals: &Globals) -> Result<(KnownMembersResponse, Vec<u8>), Failure> {
     let client = Client::new(globals.options(endpoints(url)?));
     let shown = client.certificates().await?;
@@ -222,8 +222,8 @@ async fn ask(url: &AccessUrl, globals: &Globals) -> Result<(KnownMembersResponse
     Ok((client.known_members().await?, ca))
 }
 
-/// The boards that serve https, then those that were known before. The last ones are host names: those that were known, and those that
-/// the boards' hosts have if they are called as the boards are.
+/// Builds the list of addresses to save, with IP addresses first and host names last. Within each group, the published
+/// HTTPS addresses come first, then the `known` addresses, then names guessed as `MEMBER.local`.
 fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
     let (mut published, mut guessed) = (Vec::new(), Vec::new());
     for member in &list.members {
@@ -242,7 +242,7 @@ fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
     [addresses, names].concat()
 }
 
-/// `kitchen.local:2379`
+/// Whether `place` has a host name, such as `kitchen.local:2379`, rather than an IP address.
 fn is_name(place: &str) -> bool {
     let host = place.rsplit_once(':').map_or(place, |(host, _)| host);
     host.trim_matches(['[', ']']).split('%').next().is_some_and(|host| host.parse::<IpAddr>().is_err())
@@ -257,7 +257,7 @@ pub(super) fn logout() -> Result<(), Failure> {
         }
         removed => removed.map_err(|error| Failure::of_file(&path, &error))?,
     }
-    // It is no secret.
+    // The CA certificate is not secret, so a failure to delete it does not matter.
     let _ = fs::remove_file(folder.join("ca.crt"));
     say("this machine has no access any more; to end it on the boards, too, run `solder access revoke` there")
 }
@@ -313,7 +313,7 @@ mod tests {
         );
     }
 
-    /// All boards may get other addresses at once.
+    /// The IP addresses of all boards may change at the same time.
     #[test]
     fn names_stay_behind_however_many_addresses_there_are() {
         let member = |name: &str, network: u8| KnownMember {

@@ -64,7 +64,7 @@ fn child(key: &[u8], directory: usize) -> &[u8] {
     }
 }
 
-/// The first key after `shown` and everything below it.
+/// The key at which the listing continues: the first key after `shown` and, if that is a directory, its contents.
 fn behind(shown: &[u8], key: &[u8]) -> Bytes {
     if shown.len() < key.len() || shown.ends_with(b"/") && shown == key {
         KeyRange::prefix(shown).range_end

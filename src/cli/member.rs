@@ -1,4 +1,4 @@
-//! `member list|add|remove|update|promote|renew-key`.
+//! `member list|add|remove|update|promote|renew-key`: manages the members of the cluster.
 
 use clap::{Args, Subcommand};
 
@@ -70,13 +70,13 @@ pub(super) struct Update {
     peer_urls: Option<String>,
 }
 
-/// Called `etcdctl`, the command prints exactly what etcdctl prints.
+/// In etcdctl mode, prints exactly what etcdctl prints.
 pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
     match command {
         Command::List { positions, .. } => list(positions, session).await,
         Command::Add(arguments) => add(arguments, session).await,
         Command::Remove { member, stolen } => {
-            // A name may look like an id.
+            // Try the lookup first, because a name may look like an ID.
             let id = match (id_of(&member, session).await, removed_id(&member).filter(|_| stolen)) {
                 (Err(_), Some(id)) => id,
                 (found, _) => found?,
@@ -106,7 +106,7 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
     }
 }
 
-/// The endpoint determines the member, because a member can only renew its own key.
+/// Renews the key of the member at the endpoint, which must be the only endpoint. This request cannot name a member.
 async fn renew_key(session: &Session) -> Result<(), Failure> {
     if session.endpoints().len() > 1 {
         return Err(Failure::bad_arguments(format_args!(
@@ -119,7 +119,7 @@ async fn renew_key(session: &Session) -> Result<(), Failure> {
     session.print(&Answer::KeyRenewed(id, &response))
 }
 
-/// A member that was removed before has no name any more.
+/// Parses the argument as an ID without a lookup. A member that is already removed is no longer in the member list.
 fn removed_id(member: &[String]) -> Option<u64> {
     match member {
         [id] if id.len() > 8 => u64::from_str_radix(id, 16).ok(),
@@ -127,7 +127,7 @@ fn removed_id(member: &[String]) -> Option<u64> {
     }
 }
 
-/// What is still possible with the card of the removed board.
+/// Tells the user what someone could still do with the removed board's SD card.
 fn tell_of_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     let invitations = response.invitations.join(", ");
     match (stolen, response.is_shut_out) {
@@ -157,13 +157,13 @@ fn tell_of_card(id: u64, stolen: bool, response: &MemberEndResponse) {
 
 async fn list(wants_positions: bool, session: &Session) -> Result<(), Failure> {
     let members = session.members().await?;
-    // etcd's members do not have this call. If it fails, the members are listed without it.
+    // etcd does not have this call. If it fails, list the members without their roles.
     let known = if session.as_etcdctl {
         ClusterRolesResponse::default()
     } else {
         session.client.cluster_roles().await.unwrap_or_default()
     };
-    // Scripts take the rest of a line for WHY.
+    // Scripts expect WHY to be the last column, so by default they get no position columns after it.
     let is_for_script =
         session.style.format == Format::Simple && !std::io::IsTerminal::is_terminal(&std::io::stdout());
     let positions = match wants_positions || !known.roles.is_empty() && !is_for_script {
@@ -191,7 +191,7 @@ async fn add(arguments: Add, session: &Session) -> Result<(), Failure> {
     let (header, added, members) = (&response.header, response.member.as_ref(), &response.members);
     session.print(&Answer::MemberChanged { id, done: "added to", added, header, members })?;
     if session.style.format == Format::Simple {
-        // Asked again, because the names of the other members may have changed.
+        // List the members again, because the names of the other members may have changed.
         let listed = session.client.member_list(&MemberListRequest { linearizable: true }).await?;
         // The prefix of the variables that the new board's server reads.
         let prefix = if session.as_etcdctl { "ETCD" } else { "SOLDER" };
@@ -242,7 +242,7 @@ async fn update(arguments: Update, session: &Session) -> Result<(), Failure> {
     session.print(&Answer::MemberChanged { id, done: "updated in", added: None, header, members })
 }
 
-/// If another member has one of the URLs, it is named.
+/// Converts a failed add or update. If another member already has one of the peer URLs, the message names that member.
 async fn refused(error: ClientError, peer_urls: &[String], session: &Session) -> Failure {
     let text = error.to_string();
     if session.as_etcdctl || text != Error::PeerUrlExists.to_string() {
@@ -261,7 +261,7 @@ async fn refused(error: ClientError, peer_urls: &[String], session: &Session) ->
     }
 }
 
-/// etcdctl only accepts ids, and does not look them up.
+/// Resolves the member argument. In etcdctl mode, accepts only IDs and does not look them up.
 async fn id_of(members: &[String], session: &Session) -> Result<u64, Failure> {
     const MISSING: &str = "member ID is not provided";
     match (members, session.as_etcdctl) {
@@ -273,7 +273,7 @@ async fn id_of(members: &[String], session: &Session) -> Result<u64, Failure> {
     }
 }
 
-/// Errors: the text of etcd's client, which checks URLs without asking the server.
+/// Splits and validates a list of peer URLs. Errors have the wording of etcd's client, which also checks URLs locally.
 fn split(urls: &str, as_etcdctl: bool) -> Result<Vec<String>, Failure> {
     if urls.is_empty() {
         return Err(Failure::bad_arguments("member peer urls not provided"));

@@ -20,7 +20,7 @@ pub(super) async fn find(text: &str, session: &Session) -> Result<u64, Failure> 
     }
 }
 
-/// The single member that a command needs. `missing`: etcdctl's message without one.
+/// Requires exactly one member argument. `missing` is etcdctl's message for a missing argument.
 pub(super) fn only<'a>(members: &'a [String], missing: &str) -> Result<&'a str, Failure> {
     match members {
         [member] => Ok(member),
@@ -52,7 +52,7 @@ fn choose(text: &str, members: &[Member]) -> Result<u64, String> {
         ([member], Some(other)) if other.id == member.id => Ok(member.id),
         ([], Some(member)) => Ok(member.id),
         ([], None) => match id.filter(|_| text.len() >= ID_DIGITS_MIN) {
-            // It may be the id of a removed member: the cluster knows.
+            // It may be the ID of a removed member. Let the server decide.
             Some(id) => Ok(id),
             None => Err(format!("no member is called {text:?}: there are {}", listed(members.iter()))),
         },

@@ -1,12 +1,14 @@
-//! The command line: parses, calls, prints. One file for each group of commands.
+//! The command-line interface: parses arguments, runs the command and prints the result. Each command group has its own
+//! module.
 //!
 //! ```text
 //!   arguments --flags, clap--> Command --+--> client --> get, put, watch, .. --> Session --> print --> standard output
 //!                                        +--> wal, help, ..
 //! ```
 //!
-//! Results go to standard output; an error is one line on standard error. Exit statuses are etcdctl's (`failure`), and 2 for a
-//! command that cannot be understood, but 1 where the binary is called `etcdctl`.
+//! Results go to standard output, and an error is one line on standard error. Exit statuses follow etcdctl (see
+//! `failure`). A command line that cannot be parsed exits with 2, or with 1 in etcdctl mode, which is when the binary
+//! is invoked as `etcdctl`.
 
 #[macro_use]
 mod output;
@@ -76,7 +78,7 @@ use clap::{CommandFactory as _, Parser, Subcommand, error::ContextKind};
 use crate::config;
 
 pub use self::txn::parse as parse_txn;
-// What most commands need: they import it from here.
+// Most commands import these items from here.
 use self::{
     failure::{Failure, Status},
     output::{Output, say},
@@ -230,8 +232,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
     }
 }
 
-/// Prints help and version and ends with success. Prints clap's message for arguments that cannot be parsed, and ends with
-/// `status`.
+/// Parses the arguments. For `--help` and `--version`, prints the text and exits successfully. For invalid arguments,
+/// reports the error and fails with `status`.
 fn parse<T: clap::FromArgMatches>(
     command: clap::Command,
     arguments: Vec<OsString>,

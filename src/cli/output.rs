@@ -1,7 +1,8 @@
-//! Standard output and standard error.
+//! Writes to standard output and standard error, escaping control characters for terminals.
 //!
-//! Keys, values, names and errors come from other clients and boards. A terminal would carry out control characters in them: clear the
-//! screen, hide lines, or type for the user. So it gets them as text, `\x1b`. Pipes and files get every byte as it is.
+//! Keys, values, names and errors come from other clients and boards. Control characters in them could make a terminal
+//! clear the screen, hide lines, or inject input. So a terminal gets escapes such as `\x1b`. Pipes and files get the
+//! bytes unchanged.
 
 use std::{
     borrow::Cow,
@@ -11,7 +12,7 @@ use std::{
 
 use super::Failure;
 
-/// Standard output. If the reader has closed it early, the command ends quietly. If the output cannot be written, it ends with an error.
+/// Buffered standard output. A write error exits the process with status 1, silently if the reader closed the pipe.
 pub(super) struct Output {
     out: BufWriter<io::StdoutLock<'static>>,
     is_terminal: bool,
@@ -27,7 +28,7 @@ impl Output {
         self.bytes(format!("{line}\n").as_bytes());
     }
 
-    /// Prints exactly one line, whatever the text from other clients in it contains.
+    /// Prints exactly one line. Line breaks and control characters, which may come from other clients, are escaped.
     pub(super) fn single_line(&mut self, line: impl Display) {
         self.line(escape_line(&line.to_string()));
     }
@@ -77,7 +78,7 @@ macro_rules! tell {
     ($($line:tt)*) => { $crate::cli::output::tell(format_args!($($line)*)) };
 }
 
-/// If nothing reads it, the command goes on.
+/// Prints a line to standard error, and ignores write errors.
 pub(super) fn tell(line: fmt::Arguments<'_>) {
     let mut err = io::stderr().lock();
     let line = format!("{line}\n");
@@ -89,7 +90,7 @@ fn escape_line(text: &str) -> String {
     String::from_utf8_lossy(&visible(text.as_bytes())).replace('\n', "\\n")
 }
 
-/// Control characters and bytes that are no text, written out. Line ends and tabs stay.
+/// Escapes control characters and invalid UTF-8. Newlines and tabs are kept.
 fn visible(bytes: &[u8]) -> Cow<'_, [u8]> {
     let is_plain = |byte: &u8| matches!(byte, b'\n' | b'\t' | b' '..=b'~');
     if bytes.iter().all(is_plain) {
@@ -113,7 +114,7 @@ fn visible(bytes: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(text.into_bytes())
 }
 
-/// Unicode's characters that change the direction of what follows, so that a line reads as another one.
+/// Whether `char` is a Unicode bidirectional control, which can make a line read as different text.
 fn turns(char: char) -> bool {
     matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -1,5 +1,5 @@
-//! Reads a URL with a secret from a prompt or from standard input, so that it is in no list of processes and no history of
-//! commands.
+//! Reads a URL that contains a secret from a prompt or from standard input. This keeps the secret out of the process
+//! list and the shell history.
 
 use std::{
     io::{self, BufRead, IsTerminal as _, Read as _},
@@ -15,7 +15,7 @@ use crate::input;
 /// More than any URL with its line breaks.
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
 
-/// The next line of a pasted text is there at once; that of a person is not.
+/// The next line of pasted text arrives within this time. A typed line does not.
 const PASTE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Returns the URL given as an argument. If it is missing or `-`, reads the URL from standard input.
@@ -28,7 +28,7 @@ pub(super) fn url(
     Ok(input::plain_url(&url))
 }
 
-/// `is_whole` tells whether the text has everything already.
+/// Reads the URL from standard input. At a terminal, stops early once `is_whole` reports a complete URL.
 fn read_url(prompt: &str, is_whole: impl Fn(&str) -> bool) -> Result<String, Failure> {
     let stdin = io::stdin();
     let failed = |error: io::Error| Failure::error(format_args!("cannot read the URL: {error}"));
@@ -43,7 +43,7 @@ fn read_url(prompt: &str, is_whole: impl Fn(&str) -> bool) -> Result<String, Fai
     Ok(text)
 }
 
-/// A URL that was copied from a mail or a narrow window comes as several lines.
+/// Whether more pasted input is waiting. A URL copied from an email or a narrow window can span several lines.
 fn more_follows() -> bool {
     let pause = Timespec::try_from(PASTE_PAUSE).ok();
     poll(&mut [PollFd::from_borrowed_fd(io::stdin().as_fd(), PollFlags::IN)], pause.as_ref())

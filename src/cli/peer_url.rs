@@ -1,8 +1,9 @@
-//! etcdctl's checks of peer URLs before it asks a server: etcd's `types.NewURLs`, and the common errors of Go's `url.Parse`.
+//! Validates peer URLs on the client, as etcdctl does. Mirrors etcd's `types.NewURLs` and the common errors of Go's
+//! `url.Parse`.
 
 use super::go;
 
-/// Errors: etcdctl's text. etcdctl accepts unix sockets; the server refuses them.
+/// Errors have etcdctl's wording. Unix sockets pass, as in etcdctl, although the server rejects them.
 pub(super) fn check(given: &str) -> Result<(), String> {
     let url = given.trim();
     let (scheme, rest) = match url.split_once(':') {
@@ -58,7 +59,7 @@ fn check_place(url: &str, place: &str) -> Result<(), String> {
 mod tests {
     use super::check;
 
-    /// As etcdctl 3.5.30 said.
+    /// The expected messages come from etcdctl 3.5.30.
     #[test]
     fn what_etcdctl_says_of_urls() {
         for good in ["http://a:", "http://[::1]:1", "HTTP://a:1", "http://a:1?x", "http://u@a:1", "unix:/a"] {

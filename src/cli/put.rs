@@ -1,4 +1,4 @@
-//! `put KEY VALUE`, with `--ttl`, `--if-…` and `--in-order`, which etcdctl does not have.
+//! `put KEY VALUE`: writes a key. Adds `--ttl`, the `--if-*` conditions and `--in-order`, which etcdctl does not have.
 
 use std::{ffi::OsString, io::Read as _, time::Duration};
 
@@ -84,13 +84,13 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         put(request, condition, session).await
     };
     if let (Some(id), Err(_)) = (lease, &done) {
-        // No key uses the lease.
+        // The put failed, so revoke the unused lease.
         let _ = session.client.lease_revoke(&LeaseRevokeRequest { id }).await;
     }
     done.map_err(|failure| too_large(failure, bytes))
 }
 
-/// A server that is sent too much may close the connection before it has said so.
+/// Gives an oversized value a clear error. The server may close the connection before it reports the size limit.
 fn too_large(failure: Failure, bytes: usize) -> Failure {
     let said = ["whether the request took effect", "received message larger than max"];
     let is_it = failure.line.as_ref().is_some_and(|line| said.iter().any(|said| line.contains(said)));
@@ -166,10 +166,10 @@ async fn grant(ttl: Duration, session: &Session) -> Result<i64, Failure> {
     Ok(session.client.lease_grant(&request).await?.id)
 }
 
-/// Other clients may create keys at the same time; one of them succeeds at each attempt.
+/// The attempt limit for `--in-order`. Other clients may compete, and one client succeeds in each round.
 const TURNS: usize = 100;
 
-/// The new key's name is a revision that is higher than all before, and no key after it exists. So keys sort by creation.
+/// Creates a key named after the next revision, provided that no later key exists. So the keys sort by creation order.
 async fn in_order(request: PutRequest, session: &Session) -> Result<(), Failure> {
     let mut directory = request.key.to_vec();
     if directory.last().is_some_and(|byte| *byte != b'/') {

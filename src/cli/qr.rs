@@ -1,15 +1,15 @@
-//! A QR code for a terminal.
+//! Draws a QR code in a terminal.
 
 use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
 
 const WHITE_ON_BLACK: &str = "\x1b[97;40m";
 const USUAL_COLOURS: &str = "\x1b[0m";
 
-/// Two modules are one character. `None`: the text is too long for a code.
+/// Draws two QR modules per character. Returns `None` if the text is too long for a QR code.
 pub(super) fn code(text: &str) -> Option<String> {
     let code = QrCode::with_error_correction_level(text, EcLevel::L).ok()?;
-    // Many readers take dark modules on a light ground only. A character is drawn in the light colour, so the colours are set: the terminal
-    // may have any.
+    // Many scanners need dark modules on a light background. The glyphs draw the light modules, so set the colours
+    // explicitly instead of relying on the terminal's theme.
     let code = code.render::<Dense1x2>().dark_color(Dense1x2::Light).light_color(Dense1x2::Dark).build();
     Some(code.lines().map(|line| format!("{WHITE_ON_BLACK}{line}{USUAL_COLOURS}\n")).collect())
 }
@@ -20,13 +20,13 @@ mod tests {
 
     use super::*;
 
-    /// The light modules of a row of characters, each of which has one above the other.
+    /// Decodes a row of characters into its upper and lower row of modules. True means light.
     fn light(row: &str) -> [Vec<bool>; 2] {
         let [above, below] = [['█', '▀'], ['█', '▄']];
         [above, below].map(|drawn| row.chars().map(|half| drawn.contains(&half)).collect())
     }
 
-    /// What a camera sees: the code of the text, with the four light modules around it that the standard asks for.
+    /// The drawing matches the QR code of the text, including the four-module quiet zone that the standard requires.
     #[test]
     fn a_camera_sees_each_module() {
         const QUIET: usize = 4;

@@ -1,14 +1,15 @@
-//! Asks on the terminal before something that cannot be taken back. Scripts are not asked.
+//! Prompts on the terminal before an irreversible action. There is no prompt without a terminal, as in scripts.
 
 use std::{
     fs::File,
     io::{self, BufRead as _, BufReader, IsTerminal as _, Read as _, Write as _},
 };
 
-/// More than any answer.
+/// Longer than any typed reply.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 
-/// The line that was typed. `None`: there is no terminal. Standard input is not read: it may be something else.
+/// Prompts and returns the typed line, or `None` if there is no terminal. Reads `/dev/tty`, because standard input may
+/// carry other data.
 pub(super) fn answer(question: &str) -> Option<String> {
     if !io::stderr().is_terminal() {
         return None;
@@ -20,7 +21,7 @@ pub(super) fn answer(question: &str) -> Option<String> {
     Some(line.trim().to_owned())
 }
 
-/// Only a clear yes is one. `None`: there is no terminal.
+/// Asks a yes/no question. Only "y" and "yes" confirm. Returns `None` if there is no terminal.
 pub(super) fn confirms(question: &str) -> Option<bool> {
     answer(&format!("{question} [y/N]")).map(|answer| ["y", "yes"].contains(&&*answer.to_lowercase()))
 }

@@ -1,4 +1,5 @@
-//! `run-device`: the program of a device, by hand or for `solder-command@.service`.
+//! `run-device`: runs the program configured for a device, a service check or alerts. It is called by
+//! `solder-command@.service`, or by hand for debugging.
 
 use std::io::{self, BufRead as _, Read as _};
 
@@ -73,7 +74,7 @@ fn exit_with_server() {
     }
 }
 
-/// Stands before the name of a service, because a device may have the same name.
+/// The prefix that distinguishes a service from a device of the same name.
 const SERVICE: &str = "service/";
 
 fn answer(settings: &Settings, name: &str, given: Option<&str>) -> Result<String, String> {

@@ -1,4 +1,4 @@
-//! Asks for passwords without showing them. Where there is no terminal, they are read from standard input.
+//! Prompts for passwords with echo turned off. Without a terminal, reads them from standard input.
 
 use std::{
     fmt::Display,
@@ -11,10 +11,10 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use super::Failure;
 use crate::input::Lines;
 
-/// More than any password that can be used.
+/// Longer than any usable password.
 const INPUT_BYTES_MAX: u64 = 4096;
 
-/// A new password, typed twice. `asks`: a terminal is asked, if there is one.
+/// Prompts twice for a new password. If `asks` is false or standard input is not a terminal, reads one line instead.
 pub(super) fn new_password(name: &str, asks: bool) -> Result<String, Failure> {
     if !asks || !io::stdin().is_terminal() {
         return first_line(io::stdin().lock()).and_then(not_empty);
@@ -27,7 +27,7 @@ pub(super) fn new_password(name: &str, asks: bool) -> Result<String, Failure> {
     }
 }
 
-/// An empty password lets everyone log in. It is nearly always a variable or file of a script that is empty by mistake.
+/// Rejects an empty password, which would let anyone log in. It nearly always comes from an empty variable or file.
 pub(super) fn not_empty(password: String) -> Result<String, Failure> {
     if password.is_empty() {
         Err(Failure::bad_arguments("the password is empty, so nothing was changed"))
@@ -36,12 +36,12 @@ pub(super) fn not_empty(password: String) -> Result<String, Failure> {
     }
 }
 
-/// The terminal is asked even if standard input is something else, because a command may read its value there.
+/// Prompts on the terminal even if standard input is redirected, because the command may read its value from there.
 pub(super) fn ask(prompt: &str) -> Result<String, Failure> {
     let Ok(terminal) = File::options().read(true).write(true).open("/dev/tty") else {
         return first_line(io::stdin().lock());
     };
-    // First quiet, then the prompt: what a program types as soon as it sees the prompt is neither shown nor dropped.
+    // Turn off echo before prompting, so that input sent right after the prompt is neither echoed nor flushed.
     let quiet = Quiet::begin(&terminal).map_err(|error| failed(&error))?;
     (&terminal).write_all(prompt.as_bytes()).map_err(|error| failed(&error))?;
     let line = first_line(BufReader::new(&terminal));
@@ -50,7 +50,7 @@ pub(super) fn ask(prompt: &str) -> Result<String, Failure> {
     line
 }
 
-/// A file may have been saved in UTF-16 or with a byte-order mark, which are no part of a password.
+/// Reads the first line. Decodes UTF-16 and drops a byte order mark, because a password file may be saved that way.
 fn first_line(input: impl io::BufRead) -> Result<String, Failure> {
     let line = Lines::new(input.take(INPUT_BYTES_MAX)).next();
     line.map(|line| line.map_or_else(String::new, |line| line.text)).map_err(|error| failed(&error))
@@ -60,7 +60,7 @@ fn failed(error: &dyn Display) -> Failure {
     Failure::error(format_args!("cannot read the password: {error}"))
 }
 
-/// A terminal that does not show what is typed, until this is dropped.
+/// Turns off the terminal's echo until dropped.
 struct Quiet<'a> {
     terminal: &'a File,
     before: Termios,

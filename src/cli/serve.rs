@@ -1,10 +1,10 @@
-//! `solder serve`: runs this board's member until it is stopped.
+//! `solder serve`: runs the server on this board until it is stopped.
 
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
 use crate::{config, run};
 
-/// Set for the members of a demo: the id of the process with which they have to end.
+/// The environment variable that gives a demo member the PID of the demo process. The member exits with that process.
 pub(super) const PARENT: &str = "SOLDER_DEMO_PROCESS";
 
 pub(super) fn run(flags: &config::Flags) -> Result<(), String> {
@@ -12,12 +12,12 @@ pub(super) fn run(flags: &config::Flags) -> Result<(), String> {
         end_with(&parent.to_string_lossy())?;
     }
     let served = config::load(flags).and_then(|settings| run::serve(&settings));
-    // `systemctl status` and `solder join` show it.
+    // Report the error to systemd, so that `systemctl status` and `solder join` can show it.
     served.inspect_err(|error| run::notify::status(error))
 }
 
-/// Has the kernel end this process when the thread that has started it ends. If that one has ended already, there is no signal;
-/// then this process has another parent.
+/// Makes the kernel kill this process when the thread that spawned it exits. No signal is sent if that has already
+/// happened, so this also checks that the parent PID is still `parent`.
 fn end_with(parent: &str) -> Result<(), String> {
     set_parent_process_death_signal(Some(Signal::KILL))
         .map_err(|error| format!("cannot be made to end with process {parent}: {error}"))?;

@@ -1,4 +1,4 @@
-//! `service`: what runs on which board, and what this board serves.
+//! `solder service`: registers services on this board, and lists, watches or resolves the services of all boards.
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +28,7 @@ use crate::{
 const CHECKED: Duration = Duration::from_secs(8);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// `service run` says so often that it still runs, and is believed for three times as long.
+/// The heartbeat interval of `service run`. The service counts as healthy until three heartbeats are missed.
 const BEAT: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
@@ -101,7 +101,7 @@ pub(super) struct RunArguments {
 }
 
 impl Description {
-    /// As the board's settings would have it.
+    /// Returns the flags and `more` as key-value pairs, named as in the config file.
     fn pairs(&self, more: &[(&str, &str)]) -> BTreeMap<String, String> {
         let (tags, meta) = (self.tags.join(","), self.meta.join(","));
         let given = [
@@ -160,7 +160,8 @@ struct Board<'a> {
 }
 
 impl Board<'_> {
-    /// A service belongs to the board that serves it, so it must be clear which one that is.
+    /// Picks the endpoint on this machine, or else the only endpoint. A service belongs to one board, so the choice
+    /// must be unambiguous.
     async fn find(session: &Session) -> Result<Board<'_>, Failure> {
         let timeout = session.client.options().command_timeout;
         for endpoint in session.endpoints() {
@@ -177,7 +178,7 @@ impl Board<'_> {
         }
     }
 
-    /// Returns the text of a good answer.
+    /// Sends a request about a service. Returns the body of a successful response.
     async fn ask(&self, method: &str, service: &str, what: &str, body: &str) -> Result<String, Failure> {
         let name = plain_name(service).map_err(Failure::bad_arguments)?;
         self.page(method, &format!("/services/{name}{what}"), body).await
@@ -198,7 +199,7 @@ impl Board<'_> {
         }
     }
 
-    /// Waits for the first check, and prints what came of it.
+    /// Waits for the first health check and prints its result.
     async fn tell_state(&self, service: &str) -> Result<(), Failure> {
         let name = plain_name(service).map_err(Failure::bad_arguments)?;
         let board = self.page("GET", "/self/board", "").await?;
@@ -257,12 +258,13 @@ fn state(instance: &Instance) -> String {
     if instance.healthy { "healthy".to_owned() } else { format!("failing: {}", instance.error) }
 }
 
-/// A place and its state, behind the names of service and board.
+/// Formats an instance's address and health, for the end of a `service watch` line.
 fn seen(instance: &Instance) -> String {
     format!("({}): {}", place(instance), state(instance))
 }
 
-/// Asks the server instead of reading the keys, because it also knows the services of offline boards, and probes if it is not current.
+/// Gets the listing from the server instead of from the keys. The server also knows the services of offline boards, and
+/// probes services itself if its data is stale.
 async fn listing(service: Option<&str>, session: &Session) -> Result<Listing, Failure> {
     let KeyRange { key, range_end } = range(service)?;
     let path = format!("/{}", String::from_utf8_lossy(&key).trim_end_matches('/'));
@@ -271,7 +273,7 @@ async fn listing(service: Option<&str>, session: &Session) -> Result<Listing, Fa
             .map(|instances| Listing::from([(path[SERVICES.len() + 1..].to_owned(), instances)])),
         None => serde_json::from_str(text),
     };
-    // A linearizable read selects a board that is current, and waits until that board has all changes.
+    // A linearizable read selects an up-to-date board, and waits until that board has all changes.
     let client = session.client.impatient();
     let stored = match client.range(&RangeRequest { key, range_end, ..RangeRequest::default() }).await {
         Err(error) if is_unanswered(&error) => {
@@ -357,10 +359,11 @@ async fn watch(service: Option<&str>, session: &Session) -> Result<(), Failure> 
     }
 }
 
-/// The service ends with the command. If this process is killed, its heartbeats end, and the board notices.
+/// Runs a command and registers it as a service until it exits. If this process is killed, the board notices the
+/// missing heartbeats.
 ///
-/// A wrong description is refused before the command starts. What the board refuses later does not stop the command: it may have
-/// to run although the board is restarting.
+/// An invalid description is rejected before the command starts. Later errors from the board do not stop the command,
+/// which may need to run while the server restarts.
 async fn run_command(arguments: RunArguments, session: &Session) -> Result<(), Failure> {
     let RunArguments { description, command } = arguments;
     let Description { check, interval, timeout, failures, .. } = &description;
@@ -375,18 +378,18 @@ async fn run_command(arguments: RunArguments, session: &Session) -> Result<(), F
     plain_name(&description.service).map_err(Failure::bad_arguments)?;
     Service::read(&pairs, false).map_err(Failure::bad_arguments)?;
     let (board, body) = (Board::find(session).await?, body(&pairs));
-    // A signal ends the command, and this process after it, so that the service is removed at once.
+    // On a stop signal, wait for the command to exit, so that the service can be removed immediately afterwards.
     let mut signals = child::stop_signals()?;
     let (_, ended) = child::start(Process::new(&command[0]).args(&command[1..]), &mut signals)?;
     let (mut is_added, mut told) = (false, None);
     let beating = async {
         loop {
-            // The board may have been restarted, and forgets what is temporary.
+            // A restarted server forgets temporary services, so register again if the heartbeat fails.
             is_added = is_added && board.ask("PUT", &description.service, "/pass", "").await.is_ok();
             if !is_added {
                 match board.ask("PUT", &description.service, "", &body).await {
                     Ok(_) => is_added = true,
-                    // The same reason is told once.
+                    // Do not repeat the same error.
                     Err(failure) if failure.line != told => {
                         let reason = failure.line.as_deref().unwrap_or_default();
                         tell!("{reason}. The command runs all the same");
@@ -399,11 +402,11 @@ async fn run_command(arguments: RunArguments, session: &Session) -> Result<(), F
         }
     };
     let status = or(ended, beating).await;
-    // If the board has gone meanwhile, so has the service.
+    // Ignore errors: if the server has stopped, the temporary service is gone too.
     let _ = board.ask("DELETE", &description.service, "?temporary", "").await;
     match status {
         Ok(status) if status.success() => Ok(()),
-        // As a shell does it.
+        // Exit as a shell would: with the command's status, or 128 plus the signal number.
         Ok(status) => {
             std::process::exit(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()))
         }

@@ -91,8 +91,8 @@ pub(super) struct Globals {
     keepalive_timeout: Duration,
 }
 
-/// One flag or variable: a list as settings have it, or the URL of an access. Errors about such a URL come later, because those of clap
-/// show what was given, and that is secret.
+/// The value of one endpoints flag or variable: a list of addresses, or an access URL. Errors in an access URL are
+/// reported later, because clap would print the value, which contains a secret.
 #[derive(Clone)]
 pub(super) struct Endpoints(pub(super) Result<Vec<Endpoint>, String>);
 
@@ -113,7 +113,7 @@ impl FromStr for Endpoints {
 }
 
 impl Globals {
-    /// The options of a client of these endpoints.
+    /// Builds the client options for these endpoints from the timeout flags.
     pub(super) fn options(&self, endpoints: Vec<Endpoint>) -> Options {
         Options {
             dial_timeout: self.dial_timeout,
@@ -123,7 +123,7 @@ impl Globals {
         }
     }
 
-    /// The given endpoints; those with https trust what the flags name, or else the cluster of `solder login`.
+    /// Returns the endpoints from `--endpoints`. HTTPS endpoints use the TLS flags, or else the saved login.
     fn secured(&self, login: Option<Login>) -> Result<Vec<Endpoint>, Failure> {
         let given: Result<Vec<_>, _> = self.endpoints.iter().map(|list| list.0.clone()).collect();
         let endpoints = given.map_err(Failure::bad_arguments)?.concat();
@@ -142,13 +142,13 @@ impl Globals {
         Ok(endpoints.into_iter().map(secured).collect())
     }
 
-    /// Asks for the password if that is missing.
+    /// Builds the `Authorization` header for `--user`. Prompts for the password if none was given.
     fn authorization(&self) -> Result<Option<String>, Failure> {
         let user = self.credential.as_deref().map(|user| users::credential(user, self.password.as_deref()));
         Ok(user.transpose()?.map(|user| format!("Basic {}", BASE64_STANDARD.encode(user))))
     }
 
-    /// `own`: a certificate and its key, in place of those of the flags.
+    /// Builds the TLS settings. `own` is a client certificate and key that override `--cert` and `--key`.
     pub(super) fn security(&self, trust: &Trust, own: Option<(&Path, &Path)>) -> Result<Security, String> {
         let own = own.or(self.tls_cert.as_deref().zip(self.tls_key.as_deref()));
         let own = own.map(|(cert, key)| Ok::<_, String>((tls::certificates(cert)?, tls::key(key)?)));
@@ -167,17 +167,17 @@ impl Globals {
 }
 
 pub(super) struct Session {
-    /// The access of `solder login`, if it is used.
+    /// The saved `solder login`, if the endpoints come from it.
     login: Option<Login>,
     pub(super) client: Client,
     pub(super) style: Style,
     pub(super) globals: Globals,
-    /// The binary was called `etcdctl`: commands send, print and accept what etcdctl does, and nothing more.
+    /// etcdctl mode: the binary was invoked as `etcdctl`, so commands send, print and accept only what etcdctl does.
     pub(super) as_etcdctl: bool,
 }
 
 impl Session {
-    /// `asks_server`: errors if it is unclear which server to ask.
+    /// Chooses the endpoints and creates the client. If `asks_server`, fails when it is unclear which server to use.
     pub(super) fn new(globals: Globals, asks_server: bool, as_etcdctl: bool) -> Result<Session, Failure> {
         let format = Format::from_str(input::bare(&globals.write_out), true).map_err(|_| {
             let what = "unsupported output format: write simple, json, table or fields";
@@ -200,8 +200,8 @@ impl Session {
         })
     }
 
-    /// Endpoints that members have published, ready for https: as this client was told to trust them, or with the access of the
-    /// board on which the command runs.
+    /// Adds TLS settings to endpoints that members have published. Reuses this client's TLS settings if it has any, and
+    /// otherwise uses the access token of the local board.
     pub(super) async fn reachable(&self, endpoints: Vec<Endpoint>) -> Vec<Endpoint> {
         if !endpoints.iter().any(Endpoint::is_tls) {
             return endpoints;
@@ -224,17 +224,17 @@ impl Session {
         &self.client.options().endpoints
     }
 
-    /// For messages: the endpoints, with blanks between them.
+    /// The endpoints separated by spaces, for messages.
     pub(super) fn endpoint_list(&self) -> String {
         self.endpoints().iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
     }
 
-    /// The boards are those of `solder login`, any of which will do.
+    /// Whether the endpoints come from `solder login`, in which case any of them is acceptable.
     pub(super) fn has_login(&self) -> bool {
         self.login.is_some()
     }
 
-    /// The members; without a leader those that the asked board knows, with a warning on standard error.
+    /// Lists the members. Without a leader, returns the responding board's local view and prints a warning.
     pub(super) async fn members(&self) -> Result<MemberListResponse, ClientError> {
         let (list, is_own_view) = self.client.members().await?;
         if is_own_view {
@@ -243,7 +243,8 @@ impl Session {
         Ok(list)
     }
 
-    /// A machine may have logged in long ago, or be a board itself: says where the endpoints come from if none can be reached.
+    /// Adds a hint to a connection error if the endpoints come from `solder login`. The login may be long forgotten, or
+    /// this machine may itself be a board.
     pub(super) fn tell_of_login(&self, mut failure: Failure) -> Failure {
         if let Some(line) =
             failure.line.as_mut().filter(|line| self.login.is_some() && line.contains("cannot connect"))
@@ -253,7 +254,7 @@ impl Session {
         failure
     }
 
-    /// Keys, as the cluster has them; without a leader as the asked board knows them, with a warning on standard error.
+    /// Reads a range. Without a leader, falls back to a serializable read and prints a warning.
     pub(super) async fn range(&self, range: KeyRange, what: &str) -> Result<RangeResponse, Failure> {
         let request = RangeRequest { key: range.key, range_end: range.range_end, ..RangeRequest::default() };
         match self.client.range(&request).await {
@@ -267,15 +268,15 @@ impl Session {
         }
     }
 
-    /// To be called after a successful command.
+    /// Updates the saved login's list of boards. Call this after a successful command.
     pub(super) async fn refresh_login(&self) {
         if let Some(login) = self.login.clone() {
             login.refresh(&self.client).await;
         }
     }
 
-    /// Runs a command. If it fails because the cluster did not answer, or lacks voters, the failure says why, as far as the
-    /// endpoints can tell.
+    /// Runs a command. If it fails because the cluster did not respond or lacks voters, queries the endpoints and
+    /// appends the diagnosis to the error.
     pub(super) async fn explained(
         &self,
         command: impl Future<Output = Result<(), Failure>>,
@@ -301,13 +302,13 @@ impl Session {
         tell!("Warning: these are the {what} as this board itself knows them, which may be old: {why}");
     }
 
-    /// When this returns, the output is written.
+    /// Prints a response and flushes standard output.
     pub(super) fn print(&self, answer: &Answer<'_>) -> Result<(), Failure> {
         Output::new().bytes(&self.style.render(answer)?);
         Ok(())
     }
 
-    /// A key or value on a line of its own.
+    /// Formats a key or value as a line, in hexadecimal with `--hex`.
     pub(super) fn text(&self, bytes: &[u8]) -> Vec<u8> {
         let mut line = if self.style.hex { go::hex(bytes).into_bytes() } else { bytes.to_vec() };
         line.push(b'\n');
@@ -315,7 +316,7 @@ impl Session {
     }
 }
 
-/// The server on this board, which may listen on another address or port than usual.
+/// Finds the server on this board, which may listen on a non-default address or port.
 fn own_server() -> Result<Endpoint, Failure> {
     const ANSWER_MAX: Duration = Duration::from_millis(500);
     // Any user of this machine can announce an address, so only addresses of this machine count.
@@ -340,7 +341,7 @@ fn endpoint(address: SocketAddr) -> Result<Endpoint, Failure> {
     address.to_string().parse().map_err(Failure::bad_arguments)
 }
 
-/// An argument as the bytes it is.
+/// The raw bytes of an argument.
 pub(super) fn bytes(argument: &OsString) -> Bytes {
     argument.as_bytes().into()
 }

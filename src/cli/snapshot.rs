@@ -1,4 +1,4 @@
-//! `snapshot save|status|restore`.
+//! `snapshot save|status|restore`: saves a snapshot to a file, verifies it, or builds a data directory from it.
 
 pub(super) mod ca_copy;
 
@@ -154,7 +154,7 @@ fn restore(arguments: Restore) -> Result<(), Failure> {
     Ok(())
 }
 
-/// With `ca_copy`, a proof of the CA key, the invitations are saved too.
+/// Downloads a snapshot. If `ca_copy` holds a proof of the CA key, the snapshot also includes the invitations.
 async fn save(file: &Path, ca_copy: Option<Bytes>, session: &Session) -> Result<(), Failure> {
     if session.endpoints().len() > 1 && !session.has_login() {
         return Err(Failure::bad_arguments(format_args!(
@@ -181,7 +181,7 @@ fn saved(file: &Path) {
 
 const HASH_BYTES: usize = 32;
 
-/// A file that is being written. Its last bytes are the hash of all before them. If this is dropped early, the file is removed.
+/// A snapshot file being downloaded. It ends with a hash of all preceding bytes. Dropping this early removes the file.
 struct Download {
     partial: PathBuf,
     file: BufWriter<File>,
@@ -257,7 +257,7 @@ fn create(path: &Path) -> io::Result<File> {
 
 /// Shows the progress of a download if standard error is a terminal.
 struct Progress {
-    /// When it was last printed; `None`: there is no terminal.
+    /// When the progress was last printed, or `None` if there is no terminal.
     told: Option<Instant>,
     bytes: u64,
 }
@@ -281,9 +281,10 @@ impl Progress {
     }
 }
 
-/// Whatever was ended since the backup is in it, and counts again. `has_ca`: so do accesses and invitations.
+/// Lists the credentials that the restore makes valid again, even if they were revoked after the backup. These are the
+/// users and, if `has_ca`, the access tokens and invitations.
 fn tell_what_is_valid_again(file: &Path, has_ca: bool) {
-    // The snapshot was read a moment ago. One that was restored without its hash may not be readable in this way.
+    // The snapshot was just read, but this can still fail if it was restored with `--skip-hash-check`.
     let Ok(looked) = snapshot::look(file, is_private) else { return };
     let inherited = if has_ca { Inherited::of_snapshot(&looked) } else { Inherited::default() };
     let kinds = [

@@ -1,4 +1,5 @@
-//! `status`: shows the health of boards, devices and services. The server decides what is wrong, and this file only prints it.
+//! `status`: shows the health of boards, devices and services. The server decides what is wrong, and this file only
+//! prints it.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -56,7 +57,7 @@ impl Overview {
 
         let devices: Vec<&Value> =
             self.devices.iter().flatten().filter(|item| !item["device"].is_null()).collect();
-        // The last reports of an offline board count for another minute.
+        // The last reports of an offline board stay valid for another minute, so also check the board's state.
         let is_offline = |item: &Value| {
             self.boards.iter().any(|board| board.state == "away" && item["board"] == *board.name)
         };

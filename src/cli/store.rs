@@ -1,4 +1,5 @@
-//! Reads, watches and parts of transactions, for the commands that build on keys: `render`, `mirror` and `queue`.
+//! Helpers for paged reads, watches and transactions, used by commands that build on keys, such as `render`, `mirror`
+//! and `queue`.
 
 use std::collections::VecDeque;
 
@@ -11,7 +12,7 @@ use crate::{
     types::{Bytes, KeyRange},
 };
 
-/// Sizes of values are not known in advance, so pages begin small, and grow while they have fewer bytes than this.
+/// The target size of a page. Value sizes are not known in advance, so pages start small and grow until they reach it.
 const PAGE_BYTES: usize = 256 << 10;
 const PAGE_KEYS_FIRST: i64 = 8;
 const PAGE_KEYS_MAX: i64 = 2048;
@@ -19,7 +20,7 @@ const PAGE_KEYS_MAX: i64 = 2048;
 /// gRPC's code for a full store, and for too many requests.
 pub(super) const RESOURCE_EXHAUSTED: u32 = 8;
 
-/// `revision` 0: the newest.
+/// A request to read `range` at `revision`, where 0 means the newest revision.
 pub(super) fn at(range: KeyRange, revision: i64) -> RangeRequest {
     RangeRequest { key: range.key, range_end: range.range_end, revision, ..RangeRequest::default() }
 }
@@ -50,7 +51,7 @@ pub(super) fn delete(key: Bytes) -> RequestOp {
     RequestOp::DeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
 }
 
-/// The key was last written at this revision. 0: it does not exist.
+/// A condition that the key's mod revision is `revision`. With 0, the key must not exist.
 pub(super) fn written_at(key: &Bytes, revision: i64) -> Compare {
     equal(key, CompareTarget::Mod, CompareOperand::ModRevision(revision))
 }
@@ -59,13 +60,13 @@ pub(super) fn has_code(error: &ClientError, wanted: u32) -> bool {
     matches!(error, ClientError::Refused { code, .. } if *code == wanted)
 }
 
-/// Can it help to begin again: at another member, or at a newer revision?
+/// Whether a retry can succeed, on another member or at a newer revision.
 pub(super) fn may_pass(error: &ClientError) -> bool {
     const DEADLINE_EXCEEDED: u32 = 4;
     error.is_transient() || has_code(error, ClientError::OUT_OF_RANGE) || has_code(error, DEADLINE_EXCEEDED)
 }
 
-/// The keys of a range in their order, all at one revision, with one page in memory.
+/// Iterates over a range in key order, at a single revision, with one page in memory at a time.
 pub(super) struct Cursor<'a> {
     client: &'a Client,
     request: RangeRequest,
@@ -123,8 +124,8 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Watches of several ranges on one connection. Unlike a `Watch` they end with it: the server that answers next may have other data,
-/// as after a restored backup.
+/// Watches several ranges on one connection. Unlike `Watch`, it does not reconnect, because the next server may have
+/// different data, for example after a restore.
 pub(super) struct Changes {
     stream: Stream,
     is_in_fragments: bool,
@@ -146,7 +147,8 @@ impl Changes {
         Ok(Changes { stream, is_in_fragments: false })
     }
 
-    /// The next message with events, or an empty one that ends a fragmented revision. `None`: the history that is needed was compacted. Cancel-safe.
+    /// Returns the next message with events, or an empty message that ends a fragmented revision. Returns `None` if the
+    /// required history was compacted. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Option<WatchResponse>, ClientError> {
         let why = loop {
             match self.stream.next::<WatchResponse>().await? {

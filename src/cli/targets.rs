@@ -1,8 +1,9 @@
-//! The endpoints that a command asks one by one: those of `--endpoints`, or with `--cluster` those that the members publish.
+//! Finds the endpoints for commands that query each endpoint separately. These come from `--endpoints` or, with
+//! `--cluster`, from the members' published client URLs.
 //!
-//! A published URL may lead to another member: `http://localhost:2379` leads to the board on which the command runs, and a host
-//! name that several boards share leads to any of them. So the id in each response is compared with the expected one, and no
-//! board is counted twice.
+//! A published URL may lead to a different member. `http://localhost:2379` leads to the board that runs the command,
+//! and a shared host name leads to any board with that name. So the member ID in each response is compared with the
+//! expected ID, and no board is counted twice.
 
 use std::fmt::Display;
 
@@ -20,17 +21,18 @@ pub(super) struct Target {
     member: Option<Member>,
     /// The other members report it as unreachable.
     is_down: bool,
-    /// If another member may answer there, its id is asked for, which etcdctl would not do.
+    /// Another member may respond at this endpoint, so an extra request checks the ID after an error. etcdctl does not
+    /// do this.
     is_to_be_identified: bool,
 }
 
-/// Why there is no response, or no good one.
+/// Why a target gave no usable response.
 pub(super) enum NoAnswer<E = ClientError> {
-    /// The member's error, or the reason why there was no answer.
+    /// The member returned an error, or the request failed.
     Failed(E),
-    /// The member cannot be reached from here: an explanation.
+    /// The member's published URL does not lead to it from this machine. Holds the explanation.
     NotAsked(String),
-    /// The same, and it seems not to run.
+    /// Like `NotAsked`, but the other members also report the member as unreachable.
     Down(String),
 }
 
@@ -50,7 +52,7 @@ pub(super) async fn find(cluster: bool, session: &Session) -> Result<Vec<Target>
     let members = published.clone().map(|(member, _)| Some(member.clone()));
     let mut targets: Vec<Target> =
         endpoints.into_iter().zip(members).map(|(endpoint, member)| Target::new(endpoint, member)).collect();
-    // Boards that replace others are often at their addresses.
+    // A replacement board often has the address of the board that it replaced.
     let urls: Vec<&String> = published.map(|(_, url)| url).collect();
     let leads_elsewhere = |target: &Target| {
         let url = target.endpoint.to_string();
@@ -72,7 +74,7 @@ impl Target {
         Target { endpoint, member, is_down: false, is_to_be_identified: false }
     }
 
-    /// The response of `client`, if it comes from the expected member.
+    /// Returns `answer` unless the endpoint turns out not to lead to the expected member.
     pub(super) async fn answer<T>(
         &self,
         client: &Client,
@@ -82,7 +84,7 @@ impl Target {
         let is_unreachable = matches!(answer, Err(ClientError::Unreachable(_)));
         let answered = match &answer {
             Ok(answer) => header(answer).clone(),
-            // A refusal does not contain the member's id, but the status does, even if the member has a problem.
+            // An error response has no member ID. A status response has one, even if the member is unhealthy.
             Err(_) if self.is_to_be_identified && !is_unreachable => {
                 client.status().await.ok().and_then(|status| status.header)
             }
@@ -127,7 +129,7 @@ impl Target {
         }
     }
 
-    /// Prints why there is no response. `what`: what has failed if the member was asked.
+    /// Prints why there is no response. `what` names the operation, for the "Failed to" message.
     pub(super) fn tell(&self, what: impl Display, why: &NoAnswer) {
         match why {
             NoAnswer::Failed(error) => tell!("Failed to {what} ({})", self.explain(error)),

@@ -1,6 +1,7 @@
-//! Tells why a long-running command does not get its work done: on standard error, and by a key that `solder status` and the page show.
+//! Reports the current problem of a long-running command, on standard error and in a key that `solder status` and the
+//! web UI show.
 //!
-//! The key is on a lease, so it ends with the process. Nothing is written or renewed while there is no trouble.
+//! The key has a lease, so it expires when the process exits. Nothing is written or renewed while there is no problem.
 
 use std::{cell::RefCell, time::Duration};
 
@@ -19,6 +20,7 @@ use crate::{
 const TTL_S: i64 = 20;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
+/// The current problem of a command, if any, and the key that publishes it.
 pub(super) struct Trouble {
     key: Bytes,
     reason: RefCell<Option<String>>,
@@ -26,13 +28,13 @@ pub(super) struct Trouble {
 }
 
 impl Trouble {
-    /// `task` tells this command from the others of this machine.
+    /// `task` distinguishes this command from others on this machine.
     pub(super) fn new(task: &str) -> Trouble {
         let key = format!("{TROUBLES}{}/{task}", host_name()).into_bytes().into();
         Trouble { key, reason: RefCell::default(), changed: Signal::new() }
     }
 
-    /// The same reason is told once.
+    /// Reports a problem. Does nothing if `reason` is already the current problem.
     pub(super) fn set(&self, reason: String) {
         if self.reason.borrow().as_ref() != Some(&reason) {
             tell!("Error: {reason}");
@@ -41,7 +43,7 @@ impl Trouble {
         }
     }
 
-    /// False: there was none.
+    /// Clears the problem. Returns false if there was none.
     pub(super) fn end(&self) -> bool {
         self.reason.take().inspect(|_| self.changed.raise()).is_some()
     }
@@ -65,7 +67,7 @@ impl Trouble {
         }
     }
 
-    /// Returns when the key has to be written again.
+    /// Writes or deletes the key, then waits until it has to be updated again.
     async fn publish_once(&self, client: &Client, lease: &mut Option<i64>) -> Result<(), ClientError> {
         let changed = returning(self.changed.raised(), Ok(()));
         let Some(reason) = self.reason.borrow().clone() else {

@@ -1,4 +1,4 @@
-//! `auth`, `user` and `role`: etcd's users, with etcdctl's words.
+//! `auth`, `user` and `role`: manages etcd-style users and roles, with etcdctl's commands and messages.
 
 use std::fmt::Display;
 
@@ -131,7 +131,7 @@ impl Keys {
         }
     }
 
-    /// Keys that are probably meant as a pattern or a directory, which etcd does not know.
+    /// Returns a warning if the key looks like a glob pattern or a directory. etcd supports neither.
     fn doubt(&self) -> Option<String> {
         let (key, begin) = (&self.key, self.key.trim_end_matches('*'));
         match (self.end.is_some() || self.from_key, self.prefix) {
@@ -147,7 +147,7 @@ impl Keys {
     }
 }
 
-/// What helps, where etcd's message leaves it open.
+/// Advice for the etcd errors that do not say how to fix the problem.
 const ADVICE: [(AuthError, &str); 8] = [
     (
         AuthError::RootUserMissing,
@@ -196,7 +196,8 @@ pub(super) async fn auth(command: Auth, session: &Session) -> Result<(), Failure
     Ok(())
 }
 
-/// As root on a board, no login is needed: `member::console`. `None`: this user may not write the data of the board's server.
+/// Changes a password without a login, which root on a board may do (see `member::console`). Returns `None` if this
+/// user cannot write to the server's data directory.
 async fn by_console(
     request: &AuthUserChangePasswordRequest,
     client: &Client,
@@ -345,12 +346,12 @@ async fn show_role(session: &Session, name: String) -> Result<(), Failure> {
     session.print(&Answer::Role(&name, &response))
 }
 
-/// In the simple format, the line says what was done.
+/// Prints the result of a change. The `simple` format prints `line`.
 fn changed(session: &Session, response: &AuthChangeResponse, line: impl Display) -> Result<(), Failure> {
     session.print(&Answer::AuthChanged(&line.to_string(), response))
 }
 
-/// The password of `--user`, if only a name is given.
+/// Returns `NAME:PASSWORD` for `--user`. If `user` is only a name, takes `password` or prompts for it.
 pub(super) fn credential(user: &str, password: Option<&str>) -> Result<String, Failure> {
     match (user.split_once(':'), password) {
         (Some(_), None) => Ok(user.to_owned()),

@@ -1,4 +1,4 @@
-//! Parses values of arguments by `input`, in the form that clap needs.
+//! Value parsers for clap. They wrap `crate::input`, so that arguments are parsed in the same way as settings.
 
 use std::{
     any::TypeId,
@@ -58,8 +58,8 @@ pub(super) fn read_as_settings(command: Command) -> Command {
     command.mut_args(variable).mut_args(reader).mut_subcommands(read_as_settings)
 }
 
-/// Allows values that begin with a dash if there is one that cannot be a flag: `put temp -5`. Otherwise a misspelt flag stays
-/// an error.
+/// Allows values that start with a dash, but only if some argument cannot be a flag, as in `put temp -5`. Otherwise a
+/// misspelt flag remains an error.
 pub(super) fn allow_dashes(command: Command, arguments: &[OsString]) -> Command {
     let before_separator = arguments.iter().take_while(|argument| *argument != "--");
     if before_separator.filter_map(|argument| argument.to_str()).any(is_dashed_value) {

@@ -1,6 +1,6 @@
-//! `solder wal dump|verify|salvage DIR`.
+//! `solder wal dump|verify|salvage DIR`: inspects or repairs the write-ahead log.
 //!
-//! `dump` and `verify` only read, and may run beside the daemon. `salvage` needs exclusive access.
+//! `dump` and `verify` only read, and are safe while the server runs. `salvage` needs exclusive access.
 
 use std::{
     fs::{self, File},
@@ -18,7 +18,7 @@ use crate::{
     wal::{Directory, Found, Inspector, Plan, Slot, Summary, WalError},
 };
 
-/// The time in which a running daemon finishes a batch.
+/// How long to wait for a running server to finish writing a batch.
 const MOMENT: Duration = Duration::from_millis(50);
 
 #[derive(Subcommand)]
@@ -51,7 +51,7 @@ pub(super) fn run(command: Command) -> Result<(), String> {
     }
 }
 
-/// The directory of a log, and the lock file of its data directory.
+/// The paths of a WAL directory and of its data directory's lock file.
 struct Place {
     wal: PathBuf,
     lock: PathBuf,
@@ -72,7 +72,8 @@ impl Place {
             .map_err(|error| format!("cannot read {}: {error}", self.wal.display()))
     }
 
-    /// Takes the lock that a running daemon holds. `None`: there has never been a daemon.
+    /// Takes the lock that a running server holds. Returns `None` if there is no lock file, because no server has run
+    /// here.
     fn lock(&self) -> Result<Option<FileLock>, String> {
         let lock = match File::open(&self.lock) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -153,7 +154,7 @@ fn salvage(place: &Place, give_up: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Damage at the very beginning: nothing can be kept.
+/// Explains an error that salvage cannot repair. If the start of the WAL is damaged, nothing can be kept.
 fn beyond_help(error: &WalError) -> String {
     match error {
         WalError::Damaged { file, offset, what } => {
@@ -165,7 +166,8 @@ fn beyond_help(error: &WalError) -> String {
     }
 }
 
-/// A voter must not lose entries on which its cluster has agreed: its votes and acknowledgements would contradict them.
+/// Allows salvage only for a sole voter. In a larger cluster, a voter that loses committed entries would contradict its
+/// earlier votes and acknowledgements.
 fn check_alone(plan: &Plan) -> Result<(), String> {
     match plan.kept.members.voters.len() {
         1 => Ok(()),

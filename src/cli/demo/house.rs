@@ -1,6 +1,7 @@
-//! The house of the demo: the simulated devices of its boards, how people call them, and a day of example history.
+//! The demo's example house: simulated devices for each board, their labels, and a day of example history.
 //!
-//! Each board has a lamp and a button. The first three have a sensor, too, whose file this process writes, and another output.
+//! Each board has a lamp and a button. The first three boards also have more outputs and a temperature sensor. The
+//! sensor reads a file that this process writes.
 
 use std::{
     fs::File,
@@ -15,24 +16,25 @@ use crate::{
     logging,
 };
 
-/// How often the sensors have another value.
+/// How often the sensor readings are updated.
 const CHANGES_EVERY: Duration = Duration::from_secs(10);
 
 const QUARTER_S: i64 = 900;
 const DAY_S: i64 = 86_400;
 
-/// The service is simulated, so it is not announced. The clock is that of a desktop, so it is trusted.
+/// Settings shared by all boards. mDNS and DNS are off because the demo's service is simulated. The clock is trusted
+/// because the demo runs on a desktop.
 const EVERYWHERE: &str = "location = \"51.48, 0\"\ntrust-clock = true\nno-mdns = true\ndns = \"off\"\n\n\
      [devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n\n[devices.button]\nline = \"GPIO27\"\n";
 
 struct Board {
-    /// Beside lamp, button and sensor.
+    /// Config for the devices other than the lamp, the button and the sensor.
     settings: &'static str,
     /// Names of devices, with their labels.
     labels: &'static [(&'static str, &'static str)],
-    /// The mean temperature, its swing, and the hour with the highest.
+    /// The mean temperature, its daily amplitude, and the warmest hour.
     weather: (f64, f64, f64),
-    /// What has switched the lamp in the last hours: how long ago, in minutes, and to what.
+    /// The lamp's history: minutes ago, the new state, and who switched it.
     past: &'static [(i64, &'static str, &'static str)],
 }
 
@@ -105,7 +107,7 @@ pub(super) fn settings(dir: &Path, board: usize) -> String {
     format!("{EVERYWHERE}\n[service.music]\nport = 6600\ncheck = \"off\"\n{}", more.unwrap_or_default())
 }
 
-/// The keys that name and automate the devices of the boards.
+/// The keys that hold the labels and automations of the devices.
 pub(super) fn keys(boards: usize) -> impl Iterator<Item = (String, &'static str)> {
     let automations = AUTOMATIONS.into_iter().filter(move |(needed, ..)| *needed <= boards);
     let labels = BOARDS.iter().take(boards).enumerate().flat_map(|(board, one)| {
@@ -120,7 +122,7 @@ fn now_s() -> i64 {
     logging::now_s().and_then(|seconds| i64::try_from(seconds).ok()).unwrap_or_default()
 }
 
-/// In tenths of a degree.
+/// The simulated temperature at time `at_s`, rounded to a tenth of a degree.
 fn temperature((mean, swing, warmest): (f64, f64, f64), at_s: i64) -> f64 {
     let hour = (at_s % DAY_S) as f64 / 3600.0;
     let day = swing * ((hour - warmest) / 12.0 * std::f64::consts::PI).cos();
@@ -128,7 +130,7 @@ fn temperature((mean, swing, warmest): (f64, f64, f64), at_s: i64) -> f64 {
     ((mean + day + weather) * 10.0).round() / 10.0
 }
 
-/// Writes what the boards would have kept since yesterday.
+/// Writes a day of example device history into a board's data directory.
 pub(super) fn remember(data_dir: &Path, board: usize) -> io::Result<()> {
     let Some(one) = BOARDS.get(board) else { return Ok(()) };
     let now = now_s();
@@ -144,7 +146,8 @@ pub(super) fn remember(data_dir: &Path, board: usize) -> io::Result<()> {
     add_past(data_dir, "lamp", Told { changes: one.past.iter().map(change).collect(), ..Told::default() })
 }
 
-/// The sensors have another value now and then, until this process ends. Errors: they have none.
+/// Creates the sensor files and starts a thread that updates them until this process exits. Fails if the first readings
+/// cannot be written or the thread cannot start.
 pub(super) fn weather(dir: &Path, boards: usize) -> io::Result<()> {
     let files: Vec<_> = (0..boards.min(BOARDS.len())).map(|board| sensor(dir, board)).collect();
     let write = move |create| {

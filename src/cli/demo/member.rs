@@ -1,4 +1,4 @@
-//! One process of the demo cluster.
+//! Starts and stops one member process of the demo cluster, and forwards its output line by line.
 
 use std::{
     io::{BufRead as _, BufReader, Read},
@@ -11,7 +11,7 @@ use smol::channel::Sender;
 
 use super::place::Place;
 
-/// The longest line of a member; a longer one is split.
+/// The longest output line of a member. Longer lines are split.
 const LINE_BYTES_MAX: u64 = 16 << 10;
 
 pub(super) struct Line {
@@ -44,7 +44,7 @@ impl Member {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Returns the exit status once.
+    /// Returns the exit status if the process has exited. Only the first such call returns it.
     pub(super) fn ended(&mut self) -> Option<ExitStatus> {
         // A process that cannot be waited for does not exist.
         let status = self.child.as_mut()?.try_wait().unwrap_or_default()?;
@@ -54,15 +54,15 @@ impl Member {
 
     pub(super) fn ask_to_end(&self) {
         if let Some(child) = &self.child {
-            // The process has not been waited for, so its id is still its own. If it has ended by itself, that is fine.
+            // The process has not been reaped, so its PID cannot have been reused. It may already have exited.
             let _ = kill_process(Pid::from_child(child), Signal::TERM);
         }
     }
 
-    /// As if it had lost its power. `ended` does not tell of it.
+    /// Kills the process to simulate a power failure. `ended` does not report this exit.
     pub(super) fn cut_off(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself.
+            // The process may already have exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -75,7 +75,7 @@ impl Drop for Member {
     }
 }
 
-/// Ends when the stream ends or the receiver is dropped.
+/// Starts a thread that forwards the lines of `stream` until the stream ends or the receiver is dropped.
 fn listen(number: usize, stream: impl Read + Send + 'static, says: Sender<Line>) -> Result<(), String> {
     let mut stream = BufReader::new(stream);
     let listening = move || {

@@ -1,15 +1,15 @@
 //! `solder demo`: a throw-away cluster of real processes on this machine, for trying things out.
 //!
 //! ```text
-//!   this process --starts--> n1, n2, n3: `solder serve`, each on loopback ports of its own
-//!        ^----- lines -----------'  one thread for each stream   --> standard output, by name and colour
-//!        |                        the page at n1 can cut one off (`page`)
-//!   Ctrl-C --> SIGTERM to all --> the directory is removed, unless it was named
+//!   this process --starts--> n1, n2, n3: `solder serve`, each on its own loopback ports
+//!        ^----- lines -----------'  one thread per stream --> standard output, with name and colour
+//!        |                        the web UI on n1 can have a member killed (`page`)
+//!   Ctrl-C --> SIGTERM to all --> the directory is removed, unless --dir was given
 //! ```
 //!
-//! Members have process groups of their own, so that a Ctrl-C only reaches them through this process, which stops them in
-//! order. They end with the thread that has started them, which is the main thread (`cli::serve`): so they also end if this
-//! process is killed.
+//! Each member has its own process group, so Ctrl-C reaches only this process, which then stops the members cleanly.
+//! A member also exits when the thread that spawned it does (see `cli::serve`). That is the main thread, so no member
+//! survives if this process is killed.
 
 #[cfg(feature = "gpio")]
 mod house;
@@ -46,7 +46,7 @@ pub(super) struct Demo {
     dir: Option<PathBuf>,
 }
 
-/// The most lines that wait to be printed. Members that print more have to wait.
+/// The maximum number of lines queued for printing. A member that prints more blocks.
 const LINES_MAX: usize = 256;
 
 /// How often to check whether a member has ended.
@@ -81,21 +81,22 @@ fn colours() -> bool {
     io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// Processes that still run are killed when this is dropped.
+/// The running demo cluster. Dropping it kills any remaining member processes.
 struct Running {
     members: Vec<Member>,
     lines: Receiver<Line>,
-    /// For members that are started again.
+    /// Passed to restarted members for their output.
     says: Sender<Line>,
     colours: bool,
     /// How many members have reported that they serve.
     serving: usize,
-    /// The number of the member that the page has cut off.
+    /// The index of the member that was killed at the request of the web UI.
     cut_off: Option<usize>,
-    /// Which member the page wants to be cut off, as soon as it says so.
+    /// The pending poll for the name of the member that the web UI wants to cut off.
     wanted: Option<Job<Option<String>>>,
 }
 
+/// An event of the main loop: an output line, a poll result from `page::wanted`, a stop signal, or a timeout.
 enum Happened {
     Said(Line),
     Wanted(Option<String>),
@@ -104,7 +105,7 @@ enum Happened {
 }
 
 impl Running {
-    /// Runs until the user ends it, or no member is left. Errors: standard output is closed.
+    /// Runs until the user stops the demo or no member is left. Fails if standard output is closed.
     async fn play(&mut self, place: &Place, mut signals: Signals) -> io::Result<()> {
         while self.members.iter().any(Member::runs) {
             match self.next(&mut signals).await {
@@ -128,7 +129,7 @@ impl Running {
         let said = async {
             match lines.recv().await {
                 Ok(line) => Happened::Said(line),
-                // This process has a sender itself, so there is always one.
+                // This process holds a sender, so the channel never closes.
                 Err(_) => future::pending().await,
             }
         };
@@ -136,7 +137,7 @@ impl Running {
         within(LOOK_EVERY, future::or(future::or(asked, wants), said)).await.unwrap_or(Happened::Nothing)
     }
 
-    /// Asks a member that can answer what the page wants.
+    /// Starts the next poll for a cut-off request from the web UI, using the members that are not cut off.
     fn listen(&mut self, place: &Place) {
         if self.can_cut_off() {
             let urls = (0..self.members.len()).filter(|number| self.cut_off != Some(*number));
@@ -145,13 +146,14 @@ impl Running {
         }
     }
 
-    /// Only if the others are a majority: without one, the page could not connect the member again.
+    /// Whether a quorum remains after one member is cut off. Without a quorum, the web UI could not bring it back.
     fn can_cut_off(&self) -> bool {
         let running = self.members.iter().filter(|member| member.runs()).count();
         running + usize::from(self.cut_off.is_some()) > self.members.len() / 2 + 1
     }
 
-    /// Cuts off the member of this name, and none if there is no such member.
+    /// Restarts the member that is currently cut off and kills the member called `name`, if there is one. Does nothing
+    /// if `name` is `None`.
     fn cut_off(&mut self, place: &Place, name: Option<&str>) -> io::Result<()> {
         let Some(name) = name else { return Ok(()) };
         let wanted = (0..self.members.len()).find(|number| name == format!("n{}", number + 1));
@@ -200,7 +202,7 @@ impl Running {
             self.print_rest()?;
             let again = place.command_line(number);
             self.tell(&format!("n{} has ended ({status}); to start it again: {again}", number + 1))?;
-            // The rest may be needed for a majority.
+            // The member that was cut off may now be needed for a quorum.
             self.connect_again(place)?;
         }
         Ok(())
@@ -224,7 +226,7 @@ impl Running {
         }
     }
 
-    /// Prints a message of this process itself.
+    /// Prints a message from the demo process, as opposed to a member.
     fn tell(&self, text: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
         text.lines().try_for_each(|line| writeln!(out, "-- | {line}"))?;

@@ -1,7 +1,8 @@
-//! What the page of the demo needs: a button that switches a lamp on another board, example keys, and a key by which it cuts a board off.
+//! Prepares the demo for the web UI: a button wired to a lamp on another board, example keys, and a control key that
+//! the web UI writes to cut off a board.
 //!
 //! ```text
-//!   page --put demo/cut-off = n3--> members --range, now and then--> this process --SIGKILL--> n3
+//!   web UI --put demo/cut-off = n3--> members --polled with range--> this process --SIGKILL--> n3
 //! ```
 
 use std::{
@@ -18,10 +19,10 @@ use crate::{
     rpc::{PutRequest, RangeRequest},
 };
 
-/// The name of the member to cut off. Empty: none.
+/// The key that holds the name of the member to cut off. An empty value means no member.
 const CUT_OFF: &str = "demo/cut-off";
 
-/// Keys to look at, each with its values from the oldest to the newest: a number with a plot, a text, and JSON.
+/// Example keys, each with its values from oldest to newest: a number to plot, a string, and JSON.
 const EXAMPLES: [(&str, &[&str]); 3] = [
     ("thermostat/target", &["21", "19", "21", "22", "17.5", "21.5"]),
     ("thermostat/mode", &["away", "home"]),
@@ -35,7 +36,7 @@ const ANSWER: Duration = Duration::from_secs(1);
 /// Members that have just started still have to elect a leader.
 const FIRST_ANSWER: Duration = Duration::from_secs(30);
 
-/// The members that are not cut off.
+/// Creates a client for the members at `urls`.
 pub(super) fn client(urls: impl Iterator<Item = String>) -> Rc<Client> {
     let endpoints: Vec<Endpoint> = urls.map(|url| url.parse().expect("a URL of this demo")).collect();
     Rc::new(Client::new(Options { command_timeout: ANSWER, ..Options::new(endpoints) }))
@@ -49,7 +50,7 @@ async fn put(client: &Client, key: String, value: &str) {
     }
 }
 
-/// With `--dir`, people may have changed the key the last time.
+/// Writes `values` in order, unless the key exists. With `--dir`, the user may have changed the key in an earlier run.
 async fn put_unless_there(client: &Client, key: &str, values: &[&str]) {
     match store::get(client, &key.as_bytes().into(), 0).await {
         Ok(None) => {
@@ -62,7 +63,8 @@ async fn put_unless_there(client: &Client, key: &str, values: &[&str]) {
     }
 }
 
-/// Lets the first board's button switch the lamp `lamp`, and the page show what it can cut off. It does not want anything yet.
+/// Wires the first board's button to `lamp` and writes the example keys. If `can_cut_off`, also creates the control
+/// key, which makes the web UI offer to cut off a board. Always returns `None`, meaning no cut-off request yet.
 #[cfg_attr(not(feature = "gpio"), expect(unused_variables))]
 pub(super) async fn prepare(
     client: Rc<Client>,
@@ -87,7 +89,7 @@ pub(super) async fn prepare(
     None
 }
 
-/// Which member the page wants to be cut off, after a moment. `None`: no member can say.
+/// Waits briefly, then reads the name of the member that the web UI wants to cut off. Returns `None` if the read fails.
 pub(super) async fn wanted(client: Rc<Client>) -> Option<String> {
     Timer::after(LOOK_EVERY).await;
     let request =
@@ -96,11 +98,12 @@ pub(super) async fn wanted(client: Rc<Client>) -> Option<String> {
     Some(answer.kvs.first().map_or(String::new(), |kv| String::from_utf8_lossy(&kv.value).into_owned()))
 }
 
-/// Opens the page, if there is a desktop.
+/// Opens the web UI in a browser if there is a graphical desktop.
 pub(super) fn open(url: &str) {
     let has_desktop = ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| std::env::var_os(name).is_some());
     if has_desktop {
-        // The shell ends at once, so that no process is left to be waited for. Without xdg-open, the user has the address.
+        // The shell exits immediately, so there is no child left to reap. Without xdg-open, the user can still open the
+        // printed URL.
         let mut shell = Command::new("sh");
         shell.args(["-c", "xdg-open \"$1\" >/dev/null 2>&1 &", "sh", url]).stdin(Stdio::null());
         let _ = shell.status();

@@ -1,4 +1,4 @@
-//! The directory and the loopback ports of the demo cluster.
+//! Sets up the demo cluster's directory and loopback ports, and builds the command line of each member.
 
 use std::{
     ffi::OsString,
@@ -15,19 +15,20 @@ use crate::cli::{render::quote, serve::PARENT};
 /// A file in the directory with the ports, so that a later demo with the same data uses the same ones.
 const PORTS: &str = "ports";
 
+/// The demo cluster's directory and ports. Dropping it removes the directory, unless `--dir` was given.
 pub(super) struct Place {
     dir: PathBuf,
     binary: PathBuf,
     /// For each member, the ports for clients and for peers.
     ports: Vec<[u16; 2]>,
     is_kept: bool,
-    /// There was no such demo before.
+    /// True unless the directory holds the data of an earlier demo.
     #[cfg(feature = "gpio")]
     is_new: bool,
 }
 
 impl Place {
-    /// Makes a new directory, unless one is given. Errors: one line that says what is wrong with it.
+    /// Uses the directory `named`, or creates a temporary directory. An error is a one-line message for the user.
     pub(super) fn make(named: Option<PathBuf>, members: usize) -> Result<Place, String> {
         let binary = std::env::current_exe().map_err(|error| format!("cannot find this binary: {error}"))?;
         let is_kept = named.is_some();
@@ -52,7 +53,7 @@ impl Place {
         Ok(place)
     }
 
-    /// The settings of all boards, with their devices.
+    /// Creates the sensor files and writes each board's config file.
     #[cfg(feature = "gpio")]
     fn furnish(&self) -> io::Result<()> {
         use super::house;
@@ -63,7 +64,7 @@ impl Place {
         Ok(())
     }
 
-    /// Gives new boards a past. They have made their data directories.
+    /// Adds example device history to a new demo. The members must already have created their data directories.
     #[cfg(feature = "gpio")]
     pub(super) fn remember(&self) {
         for number in (0..self.members()).filter(|_| self.is_new) {
@@ -103,7 +104,7 @@ impl Place {
         self.ports.len()
     }
 
-    /// The address of the page.
+    /// The URL of the web UI.
     pub(super) fn page(&self) -> String {
         format!("{}/", self.url(0, false))
     }
@@ -142,7 +143,8 @@ impl Place {
         arguments
     }
 
-    /// `SOLDER_` variables of the environment belong to another server, so they are removed.
+    /// Builds the command that starts a member. Removes inherited `SOLDER_` variables, which are meant for another
+    /// server.
     pub(super) fn command(&self, number: usize) -> Command {
         let mut command = Command::new(&self.binary);
         command.args(self.arguments(number)).process_group(0);
@@ -214,7 +216,7 @@ fn read_ports(text: &str) -> Option<Vec<[u16; 2]>> {
     text.lines().map(line).collect::<Option<Vec<_>>>().filter(|ports| !ports.is_empty())
 }
 
-/// All ports are held at the same time, so that they differ.
+/// Picks free ports. All listeners stay open until the end, so the ports are distinct.
 fn free_ports(members: usize) -> io::Result<Vec<[u16; 2]>> {
     let held = (0..2 * members).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
     let held = held.collect::<io::Result<Vec<_>>>()?;

@@ -1,4 +1,5 @@
-//! `solder discovery new|serve`.
+//! `solder discovery`: creates a discovery URL for a new cluster (`new`), or runs a standalone discovery service
+//! (`serve`).
 
 mod new;
 

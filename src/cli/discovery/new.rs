@@ -1,4 +1,4 @@
-//! `discovery new`: gets a token from the service, and adds a secret made here.
+//! `discovery new`: gets a token from the discovery service and appends a locally generated secret.
 
 use clap::Args;
 
@@ -17,7 +17,7 @@ pub(in crate::cli) struct New {
     size: u8,
 }
 
-/// `http://HOST[:PORT]/<token>`.
+/// The discovery URL that the service returned: `http://HOST[:PORT]/<token>`.
 struct Made {
     host: String,
     token: String,
@@ -52,7 +52,8 @@ pub(super) async fn run(arguments: &New, session: &Session) -> Result<(), Failur
     Ok(())
 }
 
-/// The address at which other boards reach a service that this command reaches by loopback. Errors: why they cannot.
+/// Finds an address that other boards can use for a service that this command reached over loopback. The error explains
+/// why other boards cannot reach the service.
 async fn seen_from_outside(made: &Made, session: &Session) -> Result<String, String> {
     let address = member::address_outward().ok_or_else(|| {
         format!("no other board can reach {}: write an address of this one in its place", made.host)
@@ -86,7 +87,7 @@ impl Made {
             || name.parse().is_ok_and(|address: std::net::IpAddr| address.to_canonical().is_loopback())
     }
 
-    /// The host with another address and the same port.
+    /// Returns `host:port` with the host replaced by `address`.
     fn at(&self, address: std::net::IpAddr) -> String {
         let port = self.host.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(80);
         std::net::SocketAddr::new(address, port).to_string()

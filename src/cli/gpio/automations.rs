@@ -1,4 +1,4 @@
-//! `gpio wire`, `gpio schedule`, `gpio wires` and `gpio automations`.
+//! Edits and lists automations: `gpio wire`, `gpio schedule`, `gpio wires` and `gpio automations`.
 
 use std::time::Duration;
 
@@ -119,7 +119,7 @@ struct Change {
     remove: bool,
 }
 
-/// `gpio wires` has neither schedules nor the column `NOW`.
+/// Prints the automations. Unless `is_all`, omits schedules and the `NOW` column, as `gpio wires` does.
 pub(super) fn print(
     overview: &Overview,
     board: Option<&str>,
@@ -191,7 +191,7 @@ pub(super) async fn wire(
         ));
     }
     let part = match &*arguments.input {
-        // As `gpio automations` and `access revoke` list it.
+        // `gpio automations` and `access revoke` list a schedule as an input called "schedule".
         "schedule" if pause || resume || remove => Part::Schedule,
         input => Part::Wire(find_device(input, remove, overview)?),
     };
@@ -248,14 +248,14 @@ pub(super) async fn schedule(
     key.write(has_windows.then_some(automation), overview, session).await
 }
 
-/// The devices of an automation that is removed may not exist any more.
+/// Resolves a device name. `may_be_gone` also accepts unknown devices, so that their automations can be removed.
 fn find_device(given: &str, may_be_gone: bool, overview: &Overview) -> Result<DeviceName, Failure> {
     find(given, overview)
         .or_else(|error| if may_be_gone { device_name(given) } else { Err(error) })
         .map_err(unknown)
 }
 
-/// The key of one automation, as it was read.
+/// The key that stores one automation, with the value and mod revision that were read.
 struct Key {
     output: DeviceName,
     part: Part,

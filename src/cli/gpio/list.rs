@@ -1,4 +1,4 @@
-//! `gpio list`.
+//! `gpio list`: prints the devices and GPIO lines of the boards as a table or as JSON.
 
 use super::{Failure, Format, Output, Session, say};
 use crate::device::{DeviceName, Health, Kind, Overview, State};
@@ -25,7 +25,7 @@ pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session)
     Ok(())
 }
 
-/// The part of one board, which may be named in any letter case.
+/// Filters the overview to one board, if given. Matches the board's name or host name, ignoring case.
 pub(super) fn of_board(overview: &Overview, board: Option<&str>) -> Overview {
     let mut overview = overview.clone();
     if let Some(board) = board {
@@ -44,7 +44,7 @@ fn rows(overview: &Overview) -> Vec<[String; 7]> {
     for (name, state) in &overview.devices {
         rows.push(row(name, state, user(state)));
     }
-    // People look for the name that they have given the host.
+    // Also list the devices under the board's host name, which is the name that users look for.
     for (board, known) in overview.boards.iter().filter(|(_, known)| !known.host.is_empty()) {
         for (name, state) in &overview.devices {
             if let Some(device) = DeviceName::exact(name).filter(|device| device.board == *board) {
@@ -54,7 +54,7 @@ fn rows(overview: &Overview) -> Vec<[String; 7]> {
         }
     }
     for (board, known) in &overview.boards {
-        // Lines of devices stand above.
+        // Skip lines that belong to devices, which are already listed.
         let is_own = |name: &str| name.split_once('/').is_some_and(|(of, _)| of == board);
         let own = || overview.devices.iter().filter(|(name, _)| is_own(name));
         let is_device =
@@ -74,7 +74,7 @@ fn row(name: &str, state: &State, user: String) -> [String; 7] {
     [name.to_owned(), state.state.clone(), direction, state.line.clone(), user, since, by]
 }
 
-/// What drives the line, and what is to be known beside the state.
+/// The `USER` column of a device: `solder`, followed by any notes about its state.
 fn user(state: &State) -> String {
     let mut notes = Vec::new();
     match state.health {

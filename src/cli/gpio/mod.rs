@@ -1,4 +1,4 @@
-//! `gpio`: the devices and lines of all boards.
+//! `solder gpio`: reads and switches the devices and GPIO lines of any board.
 
 mod automations;
 mod list;
@@ -120,12 +120,13 @@ pub(super) async fn run(command: Command, session: &Session) -> Result<(), Failu
     }
 }
 
-/// What points nowhere is easily overlooked in a list.
+/// Prints notes, such as references to missing devices, to standard error. They are easy to overlook in a list.
 fn tell<'a>(notes: impl IntoIterator<Item = &'a str>) {
     notes.into_iter().for_each(|note| tell!("Note: {note}"));
 }
 
-/// The name may be misspelled, or belong to a board that is not there yet.
+/// Converts a failed device lookup. A malformed name is a usage error. An unknown name is an ordinary error, because
+/// its board may not have joined yet.
 fn unknown(error: String) -> Failure {
     if error.contains("write BOARD/NAME") { Failure::bad_arguments(error) } else { Failure::error(error) }
 }

@@ -1,6 +1,6 @@
-//! What the commands ask of a server.
+//! The requests that the `gpio` commands send to a server's `/devices` API.
 //!
-//! Servers of released builds have no `/devices`: there the commands read and write the keys themselves.
+//! Older versions have no `/devices`. With those servers, the commands read and write the device keys directly.
 
 use std::time::{Duration, Instant};
 
@@ -19,10 +19,10 @@ use crate::{
     types::{KeyRange, KeyRev, LeaseId, Revision},
 };
 
-/// The longest that a server may take: a device can be a program.
+/// The timeout of a device command. It is long because a device can be an external program.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// How long a board of a released build may take to report what it has done.
+/// How long to wait for a board's report when the server has no `/devices`.
 const ANSWER: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -30,12 +30,13 @@ pub(super) struct Devices<'a> {
     pub(super) session: &'a Session,
 }
 
-/// The server is of a released build.
+/// Whether the server responded with 404, which means that it runs an older version without `/devices`.
 fn is_missing(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { message, .. } if message.starts_with("the server answered 404"))
 }
 
-/// An older server takes a timed command or a pulse for an invalid level.
+/// Whether the server is too old for timed commands and pulses. If it has `/devices`, it rejects them as invalid
+/// levels.
 fn is_older_server(error: &ClientError) -> bool {
     is_missing(error)
         || matches!(error, ClientError::Refused { message, .. } if message.contains("is no level"))
@@ -53,7 +54,7 @@ impl Devices<'_> {
         }
     }
 
-    /// Lets a device do something. Returns the sentence that says what it has now.
+    /// Sends a command to a device. Returns a sentence that describes the result.
     pub(super) async fn order(&self, given: &str, command: &str, when_back: bool) -> Result<String, Failure> {
         let when = if when_back { "back" } else { "now" };
         let query = format!("?command={}&when={when}&as=solder%20gpio", input::percent_encode(command, b"/"));
@@ -117,7 +118,7 @@ impl Devices<'_> {
         }
     }
 
-    /// The server finds the device that is meant.
+    /// Sends a request for the device name `given`, which the server resolves. Prints any notes in the response.
     async fn ask(
         &self,
         method: &str,
@@ -158,7 +159,7 @@ impl Devices<'_> {
         Ok(format!("{device} is {}", report.state))
     }
 
-    /// Writes a command, and waits for the board to say what came of it.
+    /// Writes a command to the device's key, and waits for the board to report the result.
     async fn write(&self, device: &DeviceName, part: &Part, value: &str) -> Result<Report, Failure> {
         let request =
             PutRequest { key: device.key(part), value: value.as_bytes().into(), ..PutRequest::default() };

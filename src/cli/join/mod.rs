@@ -1,13 +1,13 @@
-//! `solder join`: makes the board on which Solder runs as a service a member of a cluster.
+//! `solder join`: joins this board to a cluster. Solder must be installed as a service.
 //!
 //! ```text
-//!   URL: argument, standard input or prompt --> settings file --> restart of the service --> until the board is a member
-//!                                                    ^                          ^                   |
-//!                                                    |                          +-- data aside -----+ it has data of another cluster
-//!                                                    +------- all as before, if the URL is refused -+
+//!   URL (argument, stdin or prompt) --> config file --> restart the service --> wait until the board is a member
+//!                                            ^                   ^                     |
+//!                                            |                   +-- back up the data -+ data of another cluster
+//!                                            +------------------ undo all changes -----+ the URL is rejected
 //! ```
 //!
-//! Not here: how a board joins (`join`). The server does that, at each start with such a setting.
+//! The join protocol is in `crate::join`. The server runs it at every start while `discovery` is set.
 
 mod settings;
 mod waiting;
@@ -95,7 +95,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
 struct Joining<'a> {
     unit: &'a Unit,
     settings: &'a Settings,
-    /// The data that the board had.
+    /// The backup of the board's previous data, if one was made.
     aside: Option<Aside>,
 }
 
@@ -140,7 +140,7 @@ impl Joining<'_> {
     }
 }
 
-/// Where there is no service.
+/// The error for a board without the service. It shows how to join with `solder serve`.
 fn how_to_join(url: Option<&str>, replaces: Option<&str>) -> Failure {
     let url = url.map_or("URL".into(), input::plain_url);
     let replace = replaces.map(|name| format!(" --replace '{name}'")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The settings of the service: read, checked and written as the service will read them.
+//! Edits the service's config file for `solder join`. Validates each change by loading it as the service would.
 
 use std::{
     fs::{self, OpenOptions, Permissions},
@@ -27,10 +27,10 @@ pub(super) struct SettingsFile<'a> {
 }
 
 impl SettingsFile<'_> {
-    /// Errors: also where this user may not change it.
+    /// Reads the config file. Also fails if this user may not replace the file.
     pub(super) fn open(unit: &Unit) -> Result<SettingsFile<'_>, Failure> {
         let path = unit.config_dir().join("solder.toml");
-        // Behind a link lies the file that is to be replaced.
+        // If the path is a symlink, replace its target.
         let path = path.canonicalize().unwrap_or(path);
         let may_write = |path: &Path| access(path, Access::WRITE_OK).is_ok();
         if !path.ancestors().skip(1).find(|folder| folder.exists()).is_some_and(may_write) {
@@ -46,7 +46,8 @@ impl SettingsFile<'_> {
         Ok(SettingsFile { unit, path, before })
     }
 
-    /// Returns what the server will make of the file. It is not changed if the server could not start with it.
+    /// Sets `discovery` and `replace`, and returns the settings that the server will load. Leaves the file unchanged if
+    /// the server could not start with the result.
     pub(super) fn write_discovery(
         &self,
         url: &str,
@@ -56,7 +57,7 @@ impl SettingsFile<'_> {
         let before = self.before.as_deref().unwrap_or_default();
         let is_url = |settings: &Settings| settings.discovery.as_ref() == Some(parsed);
         let (text, mut settings) = self.write_setting(before, "discovery", url, is_url)?;
-        // The name of an earlier join is no longer meant.
+        // This also clears a `replace` setting left over from an earlier join.
         let is_name = |settings: &Settings| settings.replaces.as_deref() == replaces;
         if !is_name(&settings) {
             let name = replaces.unwrap_or_default();
@@ -65,7 +66,7 @@ impl SettingsFile<'_> {
         self.replace().map(|()| settings)
     }
 
-    /// Writes the new file with this setting, and returns its text and what the server will make of it.
+    /// Writes the temporary file with `key` set to `value`. Returns its text and the settings that it results in.
     fn write_setting(
         &self,
         before: &[u8],
@@ -105,7 +106,7 @@ impl SettingsFile<'_> {
         self.path.with_extension("toml.new")
     }
 
-    /// Only root and the service can read the file: the URL has a secret in it.
+    /// Writes the temporary file. Only root and the service can read it, because the URL contains a secret.
     fn write_new(&self, text: &[u8]) -> Result<(), Failure> {
         let group = self.unit.group().ok_or_else(|| {
             Failure::error(

@@ -1,4 +1,4 @@
-//! What the restarted server says of its membership.
+//! Restarts the service for `solder join`, and polls the server until it has joined the cluster or cannot join.
 
 use crate::{
     cli::{
@@ -15,28 +15,27 @@ use waiting::Answer;
 
 /// The board is a member.
 pub(super) struct Joined {
-    /// The sentence that says so.
+    /// The success message.
     pub(super) said: String,
-    /// Why it has not taken the place of the member that it was to replace.
+    /// Set if `--replace` failed: why this board did not replace that member.
     pub(super) not_replaced: Option<String>,
 }
 
-/// Why the board is no member of the cluster of the URL.
+/// Why the board cannot join the cluster that the URL names.
 pub(super) struct Refused {
     pub(super) why: String,
-    /// It would join without its data.
+    /// The board's existing data is the obstacle. It could join without that data.
     pub(super) has_data: bool,
 }
 
-/// The beginnings of what a board says that has data of another cluster, or of a former membership.
+/// Prefixes of the messages that mean the board has data of another cluster. `REMOVED` has substrings of the messages
+/// that mean it has data from a former membership.
 const OF_DATA: [&str; 2] = ["--discovery is ignored", "this board's data is of another cluster"];
 const REMOVED: [&str; 2] = ["was removed from the cluster", "has already been bootstrapped"];
 
 /// Restarts the service and waits until the board is a member.
 ///
-/// Errors: why the board will not become a member, however long it tries.
-///
-/// `had_data`: the board may be a member of another cluster.
+/// Fails only if retrying cannot help. `had_data` means that the board may be a member of another cluster.
 pub(super) fn restart_and_wait(unit: &Unit, settings: &Settings, had_data: bool) -> Result<Joined, Refused> {
     let restart = unit.restart()?;
     let client = waiting::client(settings)?;
@@ -60,7 +59,7 @@ impl From<String> for Refused {
 
 async fn ask(client: &Client, settings: &Settings, had_data: bool) -> Result<Answer<Joined>, ClientError> {
     let status = match client.status().await {
-        // Only the cluster's data can say that clients need a user.
+        // Authentication is enabled in the cluster's data, so this error shows that the board has that data.
         Err(error) if lacks_login(&error) => {
             let said =
                 "This board is a member of the cluster. `solder --user NAME member list` shows all of them";
@@ -101,8 +100,8 @@ async fn ask(client: &Client, settings: &Settings, had_data: bool) -> Result<Ans
     })
 }
 
-/// A cluster that was restored from a backup can have the CA of the one before. Then only the invitation tells them apart: the members of
-/// its cluster know it.
+/// Returns an error message if the board's current cluster does not know the invitation. A cluster restored from a
+/// backup can have the same CA as the original, and then only the invitation tells the two apart.
 async fn other_cluster(client: &Client, settings: &Settings) -> Result<Option<String>, ClientError> {
     let Some(url) = settings.discovery.as_ref().filter(|url| matches!(url.way, Way::Members { .. })) else {
         return Ok(None);

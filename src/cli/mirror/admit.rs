@@ -1,6 +1,8 @@
-//! Decides whether a mirror may run, and from which position: a prefix has one home, and no key is deleted unasked.
+//! Decides whether a mirror may run, and from which position. It enforces two rules: each prefix has a single source,
+//! and no key is deleted unless the user asked for that.
 //!
-//! Clusters that were founded with the same flags have the same ID, so an equal ID alone proves nothing.
+//! Clusters that were bootstrapped with the same flags have the same ID, so equal IDs do not prove that two clusters
+//! are the same.
 
 use super::{
     At as _, Halt, PERMISSION_DENIED, Route, Side, is_copied, keys_of,
@@ -27,9 +29,10 @@ pub(super) enum Existing {
     Merge,
 }
 
-/// Returns the position, and whether it is a new one. `warns`: of what cannot be checked.
+/// Returns the position to start from, and whether it is new. If `warns`, prints a warning for a check that cannot be
+/// made.
 pub(super) async fn admit(route: &Route, existing: Existing, warns: bool) -> Result<(Position, bool), Halt> {
-    // Read before the source's revision, which a second mirror may otherwise have passed.
+    // Read the position before the source's revision. Otherwise a second mirror could advance it past that revision.
     let stored = own_position(route).await?;
     let (source, target) = (route.source.now(&route.range).await?, route.target.now(&route.range).await?);
     let sources = sources(route, &source, &target, warns).await?;
@@ -71,7 +74,8 @@ fn id(header: &ResponseHeader) -> String {
     format!("{:x}", header.cluster_id)
 }
 
-/// The positions of the mirrors that write some of these keys in a cluster. `None`: the client may read none of them.
+/// Reads the positions of the mirrors into `side` whose prefixes overlap `prefix`. Returns `None` if the client may not
+/// read any positions.
 async fn mirrors_into(side: &Side, prefix: &[u8]) -> Result<Option<Vec<KeyValue>>, Halt> {
     let own = position::key(prefix);
     for below in [MIRRORS.as_bytes(), &own] {
@@ -109,7 +113,8 @@ async fn own_position(route: &Route) -> Result<Option<KeyValue>, Halt> {
     }
 }
 
-/// The clusters through which the keys come. Errors: the target is one of them.
+/// Returns the IDs of the source and of the clusters that it mirrors these keys from. Fails if the target is among the
+/// latter, which would be a cycle.
 async fn sources(
     route: &Route,
     source: &ResponseHeader,
@@ -137,7 +142,7 @@ async fn sources(
     Ok(sources)
 }
 
-/// Can this be the cluster whose history a mirror has copied?
+/// Whether `side` can be the cluster whose history `position` was copied from.
 async fn has_history(side: &Side, position: &Position, now: &ResponseHeader) -> Result<bool, Halt> {
     let Some(sample) = &position.sample else { return Ok(now.revision >= position.revision) };
     if now.revision < position.revision.max(sample.revision) || now.raft_term < position.term {
@@ -156,7 +161,7 @@ async fn has_history(side: &Side, position: &Position, now: &ResponseHeader) -> 
     }
 }
 
-/// Why the position does not belong to this source.
+/// Returns the reason if the stored position does not belong to this source.
 async fn mismatch(route: &Route, position: &Position, now: &ResponseHeader) -> Result<Option<String>, Halt> {
     let (source, target) = (&route.source.name, &route.target.name);
     if position.sources.first() != Some(&id(now)) {
@@ -168,7 +173,7 @@ async fn mismatch(route: &Route, position: &Position, now: &ResponseHeader) -> R
         .then(|| format!("{source} was restored or replaced: it lacks changes that were copied to {target}")))
 }
 
-/// Says so if the target has keys.
+/// Returns an error message if the target already has a key in the mirrored range.
 async fn first_key(route: &Route, revision: i64) -> Result<Option<String>, Halt> {
     let request = RangeRequest { keys_only: true, ..store::at(route.range.clone(), revision) };
     let mut keys = Cursor::new(&route.target.client, request);
@@ -181,7 +186,7 @@ async fn first_key(route: &Route, revision: i64) -> Result<Option<String>, Halt>
     Ok(None)
 }
 
-/// A new lease of the target is known to the source only if they are one.
+/// Whether source and target are the same cluster. Grants a lease at the target and checks whether the source sees it.
 async fn is_one_cluster(Route { source, target, .. }: &Route) -> Result<bool, Halt> {
     let id = fastrand::i64(1..);
     target.client.lease_grant(&LeaseGrantRequest { ttl: 60, id }).await.at(target)?;

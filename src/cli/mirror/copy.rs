@@ -1,4 +1,4 @@
-//! The two ways to find what the target lacks: comparing both sides, and following the history of the source.
+//! The two ways to bring the target up to date: `compare` diffs both sides, and `follow` replays the source's history.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ use crate::{
     signal,
 };
 
-/// A watch that brings nothing for this long has probably sent all history.
+/// A watch that is idle for this long has probably sent all history.
 const SETTLED: Duration = Duration::from_millis(300);
 
-/// A silent source may hang, and a silent target may have been restored, so both are asked this often.
+/// How often an idle mirror probes both sides. The source may be hanging, and the target may have been restored.
 const PROBE_EVERY: Duration = Duration::from_secs(15);
 
-/// A transaction changes a key once. A mirror that is this many revisions behind leaves out values that are replaced at once, or it
-/// could never catch up with a key that many clients write.
+/// A transaction can change each key only once, so a repeated key normally forces a new transaction. A mirror that is
+/// this many revisions behind skips the intermediate values instead. Otherwise it could never catch up with a hot key.
 const FAR_BEHIND: i64 = 10_000;
 
 /// Makes the target equal to the source as it is now. Only what differs is written.
@@ -60,10 +60,10 @@ pub(super) async fn compare(route: &Route, writer: &mut Writer<'_>) -> Result<()
         if !is_copied(&kv.key) {
             continue;
         }
-        // If its lease has ended, its copy is extra in the next round.
+        // If the key's lease has expired, the next iteration deletes its copy as an extra key.
         let Some(lease) = writer.lease_of(&kv).await? else { continue };
         let copy = present.next_if(|key| *key == kv.key).await.at(target)?;
-        // A key of another client is written even if it is equal, and so becomes the mirror's.
+        // A key that another client wrote is rewritten even if its value matches, so that the mirror owns it.
         let copy = copy.filter(|copy| writer.is_on_lease(copy, lease) && !writer.position.is_foreign(copy));
         let whole = match whole {
             None if kv.mod_revision <= known && copy.is_some() => continue,
@@ -90,16 +90,16 @@ pub(super) async fn compare(route: &Route, writer: &mut Writer<'_>) -> Result<()
     writer.save().await
 }
 
-/// Values up to this revision need not be read again. That is certain while the newest value that was copied is still at the source:
-/// otherwise a backup with older ones may have been restored there.
+/// Returns the revision up to which values need not be read again, or 0. The stored revision is trusted only if the
+/// source still has the newest copied value. Otherwise the source may have been restored from an older backup.
 async fn known_until(Route { source, .. }: &Route, position: &Position, revision: i64) -> Result<i64, Halt> {
     let Some(sample) = &position.sample else { return Ok(0) };
     let found = store::get(&source.client, &sample.key(), revision).await.at(source)?;
     Ok(if found.is_some_and(|kv| Sample::of(&kv) == *sample) { position.revision } else { 0 })
 }
 
-/// Copies changes, up to a revision if one is given. `works` is called with the position whenever all that has arrived is written.
-/// False: the history that is needed was compacted.
+/// Watches the source and copies its changes, up to revision `until` if given. Calls `works` with the source revision
+/// whenever all received changes are written. Returns false if the required history was compacted.
 pub(super) async fn follow(
     route: &Route,
     writer: &mut Writer<'_>,
@@ -126,7 +126,7 @@ pub(super) async fn follow(
         match (message.transpose().at(source)?, until) {
             (Some(Some(response)), _) => collect(response, &mut repeats, &mut held, writer).await?,
             (Some(None), _) => return writer.flush().await.map(|()| false),
-            // A watch does not say that the revisions up to the last one were about other keys.
+            // A watch does not report revisions that changed only other keys, so it may never reach `until`.
             (None, Some(until))
                 if writer.position.events == 0
                     && is_unchanged(route, writer.position.revision, until).await? =>
@@ -145,7 +145,8 @@ pub(super) async fn follow(
     writer.flush().await.map(|()| true)
 }
 
-/// Older versions of etcd lose the deletes of the very revision at which they compact, so the revision before a watch must still exist.
+/// Whether the source still has `revision`. Older versions of etcd lose the deletes of the revision at which they
+/// compact, so the revision before the start of a watch must still exist.
 async fn is_readable(Route { source, range, .. }: &Route, revision: i64) -> Result<bool, Halt> {
     match store::get(&source.client, &range.key, revision).await {
         Err(error) if store::has_code(&error, ClientError::OUT_OF_RANGE) => Ok(false),
@@ -167,8 +168,8 @@ async fn probe(Route { source, target, range, prefix }: &Route, writer: &Writer<
     }
 }
 
-/// Keeps each revision of the source within one transaction if it fits. `repeats` counts the first events that the target already has.
-/// `held` is the start of a revision that may continue in the next fragment.
+/// Keeps each revision of the source within one transaction if it fits. `repeats` counts the first events that the
+/// target already has. `held` is the start of a revision that may continue in the next fragment.
 async fn collect(
     response: WatchResponse,
     repeats: &mut usize,
@@ -212,7 +213,8 @@ async fn collect(
     Ok(())
 }
 
-/// Has the source the same keys at two revisions? The later one may be 0, the newest. False also if that is no longer known.
+/// Whether the mirrored keys are the same at two revisions of the source. `later` may be 0 for the newest revision.
+/// Also returns false if the history was compacted.
 pub(super) async fn is_unchanged(
     Route { source, range, .. }: &Route,
     earlier: i64,

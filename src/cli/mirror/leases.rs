@@ -1,4 +1,5 @@
-//! Moves leases under their own IDs, so that their clients can renew them at the target. Until the end of the move, the mirror does that.
+//! Copies leases for `mirror --once`. They keep their IDs, so that their clients can renew them at the target. The
+//! mirror renews them itself until the copy is complete.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,23 +16,24 @@ use crate::{
     },
 };
 
-/// gRPC's code for a lease that exists.
+/// The gRPC status code for granting a lease that already exists.
 const FAILED_PRECONDITION: u32 = 9;
 
-/// Renewals in one request: their answers fit into a connection's buffer while it is being sent.
+/// The maximum renewals per request. The responses must fit in the connection's buffer while the request is being sent.
 const RENEWALS_MAX: usize = 100;
 
-/// A lease is renewed after a third of its time. With the shortest, two seconds, it can be this late.
+/// How often to check for due renewals. A lease is due after a third of its TTL, so even the shortest lease (two
+/// seconds) tolerates this delay.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) struct Leases<'a> {
     route: &'a Route,
-    /// When each is renewed next. The target limits their number.
+    /// The next renewal time of each copied lease. The target's limit on leases bounds this map.
     moved: BTreeMap<i64, Instant>,
-    /// Those that the target did not have.
+    /// The leases that the mirror had to grant because the target did not have them.
     pub(super) granted: BTreeSet<i64>,
     looked_at: Instant,
-    /// The number of renewals that the target answers in one request.
+    /// The number of renewals per request. It shrinks if the target does not respond to all of them.
     batch_len: usize,
 }
 
@@ -46,7 +48,7 @@ impl<'a> Leases<'a> {
         }
     }
 
-    /// Makes sure that the target has this lease. False: it has ended at the source.
+    /// Ensures that the target has this lease. Returns false if the lease has expired at the source.
     pub(super) async fn bring(&mut self, id: i64) -> Result<bool, Halt> {
         if self.moved.contains_key(&id) {
             return Ok(true);
@@ -58,7 +60,8 @@ impl<'a> Leases<'a> {
             return Ok(false);
         }
         match target.client.lease_grant(&LeaseGrantRequest { ttl, id }).await {
-            // It is from an earlier run. One with a longer time may be that too, because clusters differ in their shortest lease.
+            // The lease is probably from an earlier run. A longer TTL is no conflict, because clusters differ in their
+            // minimum TTL.
             Err(error) if store::has_code(&error, FAILED_PRECONDITION) => {
                 let own = target.client.lease_time_to_live(&request).await.at(target)?.granted_ttl;
                 if (1..ttl).contains(&own) {
@@ -77,7 +80,7 @@ impl<'a> Leases<'a> {
         Ok(true)
     }
 
-    /// Renews those that are due. To be called often.
+    /// Renews the leases that are due. Call this often.
     pub(super) async fn keep(&mut self) -> Result<(), Halt> {
         let now = Instant::now();
         if now - self.looked_at < LOOK_EVERY {
@@ -88,10 +91,11 @@ impl<'a> Leases<'a> {
             .await
     }
 
-    /// Gives each lease its whole time, which proves that none has ended with its keys. Returns their number.
+    /// Renews every lease to its full TTL, which also proves that none has expired and taken its keys with it. Returns
+    /// the number of leases.
     pub(super) async fn hand_over(&mut self) -> Result<usize, Halt> {
         let source = &self.route.source;
-        // A lease without keys belongs to no prefix.
+        // A lease without keys belongs to no prefix, so it is copied only when all keys are mirrored.
         if self.route.prefix.is_empty() {
             match source.client.leases().await {
                 Err(error) if store::has_code(&error, PERMISSION_DENIED) => {

@@ -1,15 +1,16 @@
-//! `mirror`: keeps a copy of the keys of another cluster, or moves them in once.
+//! `solder mirror`: copies keys from one cluster to another, either continuously or once for a migration.
 //!
 //! ```text
 //!   admit --no position--> compare --> follow --any error--> admit
 //!     '-----------position-------^--------'  history was compacted
 //! ```
 //!
-//! - `admit` refuses a mirror that would delete keys or run in a circle.
+//! - `admit` rejects a mirror that would delete keys or form a cycle.
 //! - `copy` compares the two sides, and follows the changes of the source.
-//! - `writer` stores changes together with the `position`, in one transaction that holds only if the position is as it was read. So nothing
-//!   is written twice, even after an unknown outcome or by two mirrors.
-//! - `leases` moves leases with `--once`. `remote` connects to the other cluster.
+//! - `writer` stores changes together with the `position`, in one transaction that succeeds only if the stored position
+//!   is unchanged. So nothing is written twice, even after a lost response or with two mirrors running.
+//! - `leases` copies leases for `--once`.
+//! - `remote` connects to the other cluster.
 
 mod admit;
 mod copy;
@@ -44,13 +45,14 @@ use crate::{
     types::{Bytes, KeyRange},
 };
 
-/// A page of keys that is larger is read in smaller ones. A message of a watch has 2 MiB, and several times that as JSON.
+/// The maximum size of a response. A larger page of keys is read again in smaller pages. A watch message can have 2
+/// MiB, and several times that as JSON.
 const ANSWER_BYTES_MAX: usize = 24 << 20;
 
-/// With `--once`: half a minute of pauses.
+/// The attempt limit for `--once`. The backoff delays add up to about half a minute.
 const ATTEMPTS_MAX: u32 = 15;
 
-/// gRPC's code.
+/// The gRPC status code.
 const PERMISSION_DENIED: u32 = 7;
 
 #[derive(Args)]
@@ -74,12 +76,13 @@ pub(super) struct Arguments {
     merge: bool,
 }
 
-/// Why a mirror does not go on.
+/// Why an attempt to mirror stopped.
 enum Halt {
-    /// It begins again after a pause.
+    /// A transient error. The mirror reports it and retries after a delay.
     Retry(String),
-    /// It begins again, and nothing is wrong: the position was moved by a second mirror, or by a write whose answer was lost.
+    /// A second mirror, or a write whose response was lost, changed the stored position. The mirror restarts silently.
     Overtaken,
+    /// A permanent error. The command exits.
     Refused(String),
 }
 
@@ -108,7 +111,8 @@ impl Side {
             if self.is_remote && !self.has_answered.get() { &remote::ADVICE_AT_FIRST[..] } else { &[] };
         let advice = remote.iter().chain(at_first).chain(&general).find(|(cause, _)| text.contains(cause));
         let why = format!("{}: {text}{}", self.name, advice.map_or("", |(_, advice)| advice));
-        // A full store may get room, a lease can be granted again, and a new login gives a new token. Code 2 is any answer of a proxy.
+        // These errors are transient: a full store may get free space, a lease can be granted again, and a new login
+        // gives a new token. Code 2 (UNKNOWN) stands for any response from a proxy.
         let may_pass = [store::RESOURCE_EXHAUSTED, ClientError::NOT_FOUND, 2]
             .iter()
             .any(|code| store::has_code(&error, *code))
@@ -116,14 +120,14 @@ impl Side {
         if may_pass || store::may_pass(&error) { Halt::Retry(why) } else { Halt::Refused(why) }
     }
 
-    /// Its ID and newest revision, as a majority knows them.
+    /// Returns the cluster's ID and newest revision, using a linearizable read.
     async fn now(&self, range: &KeyRange) -> Result<ResponseHeader, Halt> {
         let request = RangeRequest { count_only: true, ..store::at(KeyRange::single(range.key.clone()), 0) };
         Ok(self.client.range(&request).await.at(self)?.header.unwrap_or_default())
     }
 }
 
-/// Names the cluster that an error is from.
+/// Converts a client error into a `Halt` that names the cluster it came from.
 trait At<T> {
     fn at(self, side: &Side) -> Result<T, Halt>;
 }
@@ -142,7 +146,7 @@ struct Route {
     range: KeyRange,
 }
 
-/// Positions and troubles describe the cluster that holds them.
+/// Mirror positions, problem reports and alerts describe the cluster that stores them, so they are never copied.
 fn is_copied(key: &[u8]) -> bool {
     ![MIRRORS, TROUBLES, ALERTS].iter().any(|prefix| key.starts_with(prefix.as_bytes()))
 }
@@ -156,7 +160,7 @@ struct Mirror<'a> {
     own: &'a Options,
     remote: Remote,
     prefix: Bytes,
-    /// The flags are about what is found at the start, and never about a source that is replaced later.
+    /// `--overwrite` and `--merge` apply only at startup, never to a source that is replaced later.
     existing: Cell<Existing>,
     backoff: Cell<Backoff>,
     has_begun: Cell<bool>,
@@ -238,7 +242,7 @@ impl Mirror<'_> {
         let mut writer = Writer::new(&route, position, once, &self.counts);
         if is_new {
             writer.save().await?;
-            // A mirror in the other direction may have begun at the same moment.
+            // Check again, because a mirror in the opposite direction may have started at the same moment.
             admit::admit(&route, Existing::Refuse, false).await?;
         }
         self.existing.set(Existing::Refuse);

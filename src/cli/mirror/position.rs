@@ -1,8 +1,9 @@
-//! Where a mirror is: JSON in the target's key `solder/mirror/PREFIX`.
+//! A mirror's checkpoint, stored as JSON in the target's key `solder/mirror/PREFIX`.
 //!
 //! ```text
 //!   {"sources":["cdf818194e3a8c32"],"revision":812,"events":0,"is_comparing":false,"has_leases":false,
-//!    "sample":{"key":"YS9i","revision":812,"crc":2212294583},"term":3,"is_doubted":false,"written":97,"foreign":[[40,44]]}
+//!    "sample":{"key":"YS9i","revision":812,"crc":2212294583},
+//!    "term":3,"is_doubted":false,"written":97,"foreign":[[40,44]]}
 //! ```
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -15,35 +16,40 @@ use crate::{
     types::Bytes,
 };
 
-/// Each transaction writes the position, so it stays small: with this many spans of foreign revisions, half of them go.
+/// The limit on spans in `Position::foreign`. At this limit they are reduced to at most half. Every transaction writes
+/// the position, so it must stay small.
 pub(super) const FOREIGN_MAX: usize = 32;
 
 #[derive(Default, Deserialize, Serialize)]
 pub(super) struct Position {
-    /// The ID of the source, then those of the clusters from which that mirrors the keys.
+    /// The source's cluster ID, followed by the IDs of the clusters that the source mirrors these keys from.
     pub(super) sources: Vec<String>,
-    /// The target has all changes up to this revision of the source. 0: it has never been equal.
+    /// The target has all changes up to this revision of the source. It is 0 until the first comparison completes.
     pub(super) revision: i64,
-    /// And this many events of the next revision, which is too large for one transaction.
+    /// How many events of the next revision the target also has, if that revision is too large for one transaction.
     pub(super) events: usize,
-    /// A comparison has begun and not ended.
+    /// A comparison is unfinished, so the next run must compare again.
     pub(super) is_comparing: bool,
     pub(super) has_leases: bool,
-    /// The newest value that was copied. A source that does not have it in its history is another one, whatever its ID says.
+    /// The newest value that was copied. A source whose history lacks it is a different cluster, even if the ID
+    /// matches.
     pub(super) sample: Option<Sample>,
-    /// The source's Raft term, which never falls.
+    /// The source's Raft term, which never decreases.
     pub(super) term: u64,
-    /// A source with this ID has lacked the sample. From then on one that has compacted it is not believed either.
+    /// A source with this ID once lacked the sample. From then on, a source that has compacted the sample is rejected
+    /// too.
     pub(super) is_doubted: bool,
-    /// The target's revision of the mirror's last write. In the key, it is that of the write before.
+    /// The target revision of the mirror's last write. The stored JSON holds the revision of the write before that.
     pub(super) written: i64,
-    /// First and last of the target's revisions between the mirror's writes. Keys that were written then are not the mirror's to delete.
+    /// Inclusive spans of target revisions between the mirror's writes. Other clients wrote the keys with these
+    /// revisions, so the mirror must not delete them.
     pub(super) foreign: Vec<(i64, i64)>,
-    /// The revision of the key as it was last read or written. 0: there is none.
+    /// The mod revision of the position key when it was last read or written, or 0 if the key does not exist.
     #[serde(skip)]
     pub(super) stored_at: i64,
 }
 
+/// Identifies one copied value by its key, mod revision and CRC.
 #[derive(PartialEq, Eq, Deserialize, Serialize)]
 pub(super) struct Sample {
     /// In base64.
@@ -68,7 +74,7 @@ pub(super) fn key(prefix: &[u8]) -> Bytes {
 }
 
 impl Position {
-    /// A transaction that stores these changes with the position, unless that has moved since it was read.
+    /// Builds a transaction that applies `success` and stores the position, if the stored position is unchanged.
     pub(super) fn with(&self, prefix: &[u8], mut success: Vec<RequestOp>) -> TxnRequest {
         success.push(store::put(key(prefix), serde_json::to_vec(self).expect("texts and numbers"), 0));
         let compare = vec![store::written_at(&key(prefix), self.stored_at)];
@@ -81,14 +87,14 @@ impl Position {
         Some(Position { stored_at: kv.mod_revision, ..position })
     }
 
-    /// Notes a value of the source that the target has, or gets now.
+    /// Records a source value that the target has or is about to get. The newest such value becomes the sample.
     pub(super) fn saw(&mut self, kv: &KeyValue) {
         if self.sample.as_ref().is_none_or(|sample| sample.revision < kv.mod_revision) {
             self.sample = Some(Sample::of(kv));
         }
     }
 
-    /// Notes a revision of the target that this mirror has made.
+    /// Records a target revision that this mirror created. Any revisions since its previous write are foreign.
     pub(super) fn wrote(&mut self, revision: i64) {
         if revision - 1 > self.written {
             self.foreign.push((self.written + 1, revision - 1));
@@ -105,7 +111,8 @@ impl Position {
         kv.mod_revision > self.written || self.foreign_span(kv.mod_revision).is_some()
     }
 
-    /// Forgets the spans that hold no key. If many are left, the closest become one: a key in doubt stays.
+    /// Drops the spans that contain no key, then merges the closest spans until at most half of `FOREIGN_MAX` remain.
+    /// Merging errs on the side of keeping keys.
     pub(super) fn retain_foreign(&mut self, has_key: &[bool]) {
         let spans = &mut self.foreign;
         *spans = spans.iter().zip(has_key).filter(|(_, has_key)| **has_key).map(|(span, _)| *span).collect();

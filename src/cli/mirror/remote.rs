@@ -1,4 +1,4 @@
-//! The other cluster: its addresses, certificates and login.
+//! Connects to the remote cluster of a mirror: addresses, certificates and login.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -48,7 +48,8 @@ pub(super) const ADVICE: [(&str, &str); 6] = [
     ),
 ];
 
-/// The same, for a cluster that has not answered yet. A gRPC server ends an HTTP/1.1 connection in one of these ways.
+/// Like `ADVICE`, but only for a cluster that has never responded. A gRPC-only server ends an HTTP/1.1 connection in
+/// one of these ways.
 pub(super) const ADVICE_AT_FIRST: [(&str, &str); 4] = [
     ("does not speak HTTP/1.1", GRPC_ONLY),
     ("the server closed it", GRPC_ONLY),
@@ -82,7 +83,7 @@ impl Remote {
         self.options.endpoints[0].to_string()
     }
 
-    /// Logs in, because etcd takes tokens only.
+    /// Creates the client. With `--remote-user`, logs in first, because etcd accepts only tokens.
     pub(super) async fn connect(&self, role: &str) -> Result<Side, Halt> {
         let side = Side { is_remote: true, ..Side::new(role, self.options.clone()) };
         let Some(login) = &self.login else { return Ok(side) };

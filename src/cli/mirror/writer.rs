@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// One operation is the position's.
+/// One operation of each transaction is reserved for the position.
 const CHANGES_MAX: usize = TXN_OPS_MAX - 1;
 
 /// The rest of a request is for the position, and for the framing of each change.
@@ -38,7 +38,7 @@ pub(super) struct Counts {
 
 pub(super) struct Writer<'a> {
     route: &'a Route,
-    /// As it is once the collected changes are written.
+    /// The position as it will be once the collected changes are written.
     pub(super) position: Position,
     changes: BTreeMap<Bytes, RequestOp>,
     bytes: usize,
@@ -62,7 +62,7 @@ impl<'a> Writer<'a> {
         self.leases.is_some()
     }
 
-    /// The lease that a key of the source has at the target. `None`: it has ended meanwhile, and the key with it.
+    /// Returns the lease that a source key gets at the target, or `None` if the lease and its key have since expired.
     pub(super) async fn lease_of(&mut self, kv: &KeyValue) -> Result<Option<i64>, Halt> {
         self.keep_leases().await?;
         match &mut self.leases {
@@ -71,7 +71,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Is a key that was read from the target still there, on this lease? If the lease had to be granted, it has ended since.
+    /// Whether `copy`, read earlier from the target, still exists on `lease`. If the mirror had to grant the lease,
+    /// then it expired after that read and the key was deleted.
     pub(super) fn is_on_lease(&self, copy: &KeyValue, lease: i64) -> bool {
         copy.lease == lease && self.leases.as_ref().is_none_or(|leases| !leases.granted.contains(&lease))
     }
@@ -117,7 +118,8 @@ impl<'a> Writer<'a> {
         }
         self.make_room(1, key.len() + value_bytes).await?;
         match change {
-            // It leaves no room for the position. After a break just here it is written again, which does no harm.
+            // This value is too large to share a transaction with the position. If the mirror is interrupted right
+            // after the put, it writes the value again, which is harmless.
             RequestOp::Put(put) if key.len() + value_bytes > BYTES_MAX => {
                 match self.route.target.client.put(&put).await.at(&self.route.target) {
                     Err(Halt::Refused(why)) => return self.refuse(&key, &why).await,
@@ -131,7 +133,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// The next run compares, because the history of the source keeps the key after it is deleted.
+    /// Fails because `key` cannot be copied. Makes the next run compare instead of follow, because the source's history
+    /// still contains the key after the user deletes it.
     async fn refuse(&mut self, key: &[u8], why: &str) -> Result<(), Halt> {
         self.position.is_comparing = true;
         self.save().await?;
@@ -171,7 +174,7 @@ impl<'a> Writer<'a> {
         self.counts.set(Counts { written: before.written + written, deleted: before.deleted + deleted });
     }
 
-    /// Most writes of other clients are outside the prefix, and need not be remembered.
+    /// Shrinks the list of foreign revisions. Most writes of other clients are outside the prefix and can be forgotten.
     async fn forget_foreign(&mut self) -> Result<(), Halt> {
         let (target, min_mod_revision) = (&self.route.target, self.position.foreign[0].0);
         let request =

@@ -1,4 +1,4 @@
-//! `fields`: one field a line, as Go prints it.
+//! The `fields` output format: one field per line, with values formatted as in Go.
 
 use super::{Answer, is_unreached, line, role_of, rows, simple::event_name};
 use crate::{
@@ -11,7 +11,7 @@ macro_rules! fields {
     ($out:expr, $($name:ident: $value:expr),+) => {{ $(line!($out, "\"{}\" : {}", stringify!($name), $value);)+ }};
 }
 
-/// Returns false for those that etcdctl does not print as fields.
+/// Returns false for responses that etcdctl cannot print in this format.
 pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
     match answer {
         Answer::Get(response) => {

@@ -1,5 +1,5 @@
-//! `json`: the format in which Go's encoding/json writes etcd's structs. It differs from the gateway's: numbers are numbers,
-//! enums are numbers, and some responses have the fields of their header among their own.
+//! The `json` output format, which matches how Go's `encoding/json` writes etcd's structs. Unlike in the JSON gateway,
+//! all integers and enums are JSON numbers, and some responses have their header fields at the top level.
 
 use super::{Answer, Health, Style, is_unreached, role_of};
 use crate::{
@@ -93,7 +93,7 @@ pub(super) fn text(answer: &Answer<'_>, style: &Style) -> String {
     }
 }
 
-/// As Go writes the structs of protobuf: numbers and enums are numbers.
+/// Encodes messages as Go encodes protobuf structs: 64-bit integers and enums are JSON numbers.
 struct Go;
 
 impl Form for Go {
@@ -122,7 +122,7 @@ impl Object {
         Object("{".into())
     }
 
-    /// Adds a field, whose value is JSON already, even if it is zero.
+    /// Adds a field even if it is zero. `value` must already be JSON.
     fn raw(mut self, name: &str, value: impl ToString) -> Object {
         let comma = if self.0.len() > 1 { "," } else { "" };
         self.0 += &format!("{comma}\"{name}\":{}", value.to_string());
@@ -134,7 +134,7 @@ impl Object {
         if value.is_absent() { self } else { self.raw(name, of(value)) }
     }
 
-    /// Adds a list, whose items are JSON already, unless it is empty.
+    /// Adds a list unless it is empty. The items must already be JSON.
     fn list(self, name: &str, items: impl ExactSizeIterator<Item = String>) -> Object {
         if items.len() == 0 { self } else { self.raw(name, array(items)) }
     }
@@ -184,7 +184,7 @@ fn operation(operation: &ResponseOp) -> String {
 }
 
 fn watch(response: &WatchResponse) -> String {
-    // For a refused watch, etcd's client makes up the response.
+    // For a rejected watch, etcd's client synthesizes the response.
     let never = response.created && response.canceled;
     let header = response.header.clone().filter(|_| !never).unwrap_or_default();
     let events = if never { "null".into() } else { of(&response.events) };
@@ -207,8 +207,8 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
         .end()
 }
 
-/// `--hex` changes the members' ids. Where there is nothing beyond what etcd prints, it also changes the header's, and the name of one
-/// field, as in etcdctl.
+/// With `--hex`, member IDs are hexadecimal. If there is no Solder-specific data to print, `--hex` also matches etcdctl
+/// in two more ways: the header IDs are hexadecimal, and `clientURLs` is spelled `clientURLS`.
 fn members(
     response: &MemberListResponse,
     known: &ClusterRolesResponse,
@@ -260,7 +260,7 @@ fn health(health: &Health) -> String {
 }
 
 fn status(endpoint: &str, status: &StatusResponse) -> String {
-    // etcdctl has no more.
+    // Omit the fields that etcdctl does not print.
     let shown = StatusResponse { notes: Vec::new(), wear: None, ..status.clone() };
     of_endpoint(endpoint, "Status", of(&shown))
 }

@@ -1,6 +1,6 @@
-//! Formats responses: one file for each of etcdctl's formats. Each writes exactly what etcdctl writes.
+//! Formats responses, with one module for each of etcdctl's output formats. The output matches etcdctl's exactly.
 //!
-//! Not here: calls, flags, standard output.
+//! This module only produces bytes. It sends no requests, parses no flags and does not write to standard output.
 
 mod fields;
 mod json;
@@ -42,11 +42,11 @@ fn role_of(roles: &[rpc::MemberRole], id: u64) -> rpc::MemberRole {
 pub(super) struct Style {
     pub(super) format: Format,
     pub(super) hex: bool,
-    /// Values without their keys; for `Simple`.
+    /// Print values without their keys. Applies only to `Simple`.
     pub(super) value_only: bool,
 }
 
-/// Everything that is printed in more than one format.
+/// A response that can be printed in more than one format.
 pub(super) enum Answer<'a> {
     Get(&'a rpc::RangeResponse),
     Put(&'a rpc::PutResponse),
@@ -54,7 +54,7 @@ pub(super) enum Answer<'a> {
     Txn(&'a rpc::TxnResponse),
     Watch(&'a rpc::WatchResponse),
     Grant(&'a rpc::LeaseGrantResponse),
-    /// Of this lease.
+    /// The lease ID and the response.
     Revoke(i64, &'a rpc::LeaseRevokeResponse),
     KeepAlive(&'a rpc::LeaseKeepAliveResponse),
     TimeToLive {
@@ -63,7 +63,7 @@ pub(super) enum Answer<'a> {
     },
     Leases(&'a rpc::LeaseLeasesResponse),
     Alarms(&'a rpc::AlarmResponse),
-    /// The members, and what else is known about them: nothing for scripts that call the binary etcdctl.
+    /// The members, their roles and their replication positions. Roles and positions are empty in etcdctl mode.
     Members(&'a rpc::MemberListResponse, &'a rpc::ClusterRolesResponse, &'a [rpc::MemberPosition]),
     MemberChanged {
         id: u64,
@@ -73,7 +73,7 @@ pub(super) enum Answer<'a> {
         header: &'a Option<rpc::ResponseHeader>,
         members: &'a Vec<rpc::Member>,
     },
-    /// Of this member.
+    /// The member ID and the response.
     KeyRenewed(u64, &'a rpc::MemberRenewKeyResponse),
     ClusterSettings(&'a rpc::ClusterSettingsResponse),
     Invited(&'a rpc::InviteResponse),
@@ -82,12 +82,12 @@ pub(super) enum Answer<'a> {
     Accesses(&'a rpc::AccessListResponse),
     AuthStatus(&'a rpc::AuthStatusResponse),
     Users(&'a rpc::AuthUserListResponse),
-    /// Of this name.
+    /// The user name and the response.
     User(&'a str, &'a rpc::AuthUserGetResponse),
     Roles(&'a rpc::AuthRoleListResponse),
-    /// Of this name.
+    /// The role name and the response.
     Role(&'a str, &'a rpc::AuthRoleGetResponse),
-    /// A change of users and roles, and the line that tells of it.
+    /// The confirmation message and the response for a change to users or roles.
     AuthChanged(&'a str, &'a rpc::AuthChangeResponse),
     Health(&'a [Health]),
     Status(&'a [(String, rpc::StatusResponse)]),
@@ -100,7 +100,7 @@ pub(super) enum Answer<'a> {
 }
 
 impl Answer<'_> {
-    /// What an operation of a transaction has answered, which is printed as if it had been a command.
+    /// Wraps the response to one operation of a transaction, so that it prints like the standalone command.
     fn of_operation(response: &rpc::ResponseOp) -> Option<Answer<'_>> {
         match response {
             rpc::ResponseOp::Range(response) => Some(Answer::Get(response)),
@@ -117,12 +117,12 @@ impl Answer<'_> {
 pub(super) struct Health {
     pub(super) endpoint: String,
     pub(super) took: Duration,
-    /// Why it is not known to be healthy: the member's error, the reason why there was no answer, or why it was not asked.
+    /// Why the endpoint is not known to be healthy: it returned an error, did not respond, or was not queried.
     pub(super) trouble: Option<NoAnswer<String>>,
 }
 
 impl Health {
-    /// The problem; empty: there is none.
+    /// The error message, or an empty string for a healthy endpoint.
     fn error(&self) -> String {
         match &self.trouble {
             Some(NoAnswer::Failed(why) | NoAnswer::NotAsked(why) | NoAnswer::Down(why)) => why.clone(),
@@ -148,7 +148,7 @@ impl Format {
 }
 
 impl Style {
-    /// The formatted response. Errors: the format does not support it.
+    /// Formats a response. Fails if the format does not support this kind of response.
     pub(super) fn render(&self, answer: &Answer<'_>) -> Result<Vec<u8>, Failure> {
         let mut out = Vec::new();
         let known = match self.format {

@@ -1,4 +1,4 @@
-//! Responses with columns: `simple` joins them by commas, `table` draws them.
+//! Converts tabular responses to rows. The `simple` format joins the cells with commas, and `table` draws a table.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::{
     },
 };
 
-/// The cells of a row, each with the head of its column.
+/// The cells of a row, each with its column heading.
 pub(in crate::cli) type Row = Vec<(&'static str, String)>;
 
-/// The heads of the columns, and the rows.
+/// The column headings and the rows.
 type Table = (Vec<&'static str>, Vec<Vec<String>>);
 
 pub(super) fn rows(answer: &Answer<'_>) -> Option<Table> {
@@ -49,7 +49,7 @@ pub(super) fn rows(answer: &Answer<'_>) -> Option<Table> {
     })
 }
 
-/// Without rows, the heads are there all the same.
+/// Builds a table. It has headings even if `all` is empty.
 fn table<T: Default>(all: &[T], row: impl Fn(&T) -> Row) -> Table {
     let (heads, _) = table_of_one(row(&T::default()));
     (heads, all.iter().flat_map(|one| table_of_one(row(one)).1).collect())
@@ -60,8 +60,8 @@ fn table_of_one(row: Row) -> Table {
     (heads, vec![cells])
 }
 
-/// The settings of a cluster: their names, their values, and how people read these. The last three are of a cluster that chooses its
-/// voters.
+/// The name, raw value and display text of each cluster setting. The last three settings are included only if the
+/// cluster chooses its voters automatically.
 pub(super) fn settings(given: &ClusterSettingsResponse) -> Vec<(&'static str, u32, String)> {
     let ms = |name, ms| (name, ms, format!("{ms} ms"));
     let number = |name, number: u32| (name, number, number.to_string());

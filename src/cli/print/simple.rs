@@ -1,4 +1,4 @@
-//! `simple`: keys and values on lines of their own.
+//! The default `simple` output format: plain text, with each key and value on its own line.
 
 use super::{Answer, Style, line, rows};
 use crate::{
@@ -156,7 +156,7 @@ pub(super) fn event_name(kind: EventType) -> String {
     }
 }
 
-/// protobuf's text form, with the blank at its end.
+/// Formats an alarm in protobuf's text format, including the trailing space.
 fn alarm_text(member: &AlarmMember) -> String {
     let mut text = String::new();
     if member.member_id != 0 {

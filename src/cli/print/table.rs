@@ -1,4 +1,4 @@
-//! `table`: draws responses with columns.
+//! The `table` output format: draws tabular responses with borders.
 
 use super::{Answer, line, rows};
 use crate::cli::output::widths;

@@ -1,11 +1,11 @@
-//! A queue as keys, and its transactions. Each of them can be repeated if its outcome is unknown.
+//! The key layout of a job queue, and the transactions on it. Each transaction is safe to retry after a lost response.
 //!
 //! ```text
-//!   queues/NAME/jobs/ID        the job; the one that was created first is next
-//!   queues/NAME/taken/ID       its taker, on the taker's lease; empty, on a lease of its own, in the pause after a failure
-//!   queues/NAME/tries/ID       how often it was taken, and after a blank why the last try has failed
-//!   queues/NAME/failed/ID      the job, after its last try
-//!   queues/NAME/takers/LEASE   the takers that wait, as for a lock: only the first looks for a job
+//!   queues/NAME/jobs/ID        the job; jobs are taken in order of creation
+//!   queues/NAME/taken/ID       the worker, on the worker's lease; during a retry delay: empty, on a separate lease
+//!   queues/NAME/tries/ID       the number of attempts, then a space and the reason why the last attempt failed
+//!   queues/NAME/failed/ID      the job, after its last attempt has failed
+//!   queues/NAME/takers/LEASE   the waiting workers, queued as for a lock; only the first looks for a job
 //! ```
 
 use std::{str::FromStr, time::Duration};
@@ -24,13 +24,14 @@ use crate::{
 
 pub(super) const QUEUES: &str = "queues/";
 
-/// What a try without a reason has ended by.
+/// The failure reason for an attempt that recorded none.
 pub(super) const TAKER_LOST: &str = "its worker died or lost the connection";
 
-/// The value of a `taken` key without a lease, which keeps workers away from a failed job that is too large for its `failed` key.
+/// The value of a `taken` key without a lease, which keeps workers away from a failed job that is too large for its
+/// `failed` key.
 pub(super) const UNMOVABLE: &str = "failed";
 
-/// Other clients can write `tries` too, and a reason is copied into transactions.
+/// Limits a failure reason, because other clients can write `tries` keys and the reason is copied into transactions.
 const REASON_CHARS_MAX: usize = 500;
 
 #[derive(Clone)]
@@ -66,7 +67,7 @@ impl Tries {
 pub(super) struct Job {
     pub(super) id: Bytes,
     pub(super) stored: KeyValue,
-    /// Once it is taken, with this try.
+    /// Once the job is taken, the count includes the current attempt.
     pub(super) tries: Tries,
     tries_revision: i64,
 }
@@ -103,12 +104,13 @@ impl Queue<'_> {
             true => store::get(self.client, &self.key("tries", &id), revision).await?.unwrap_or_default(),
             false => KeyValue::default(),
         };
-        // Older ones are those of another job that had this ID.
+        // A `tries` key that is older than the job belongs to an earlier job with the same ID.
         let counted = if tries.mod_revision < stored.create_revision { &[][..] } else { &tries.value };
         Ok(Some(Job { id, stored, tries: Tries::read(counted), tries_revision: tries.mod_revision }))
     }
 
-    /// The job that this lease has, or else the oldest that is free. Waits until there is one.
+    /// Returns the job that `lease` already holds (with true), or else the oldest free job (with false). Waits for a
+    /// job if there is none.
     pub(super) async fn next(&self, lease: i64) -> Done<(Job, bool)> {
         loop {
             let request = RangeRequest { keys_only: true, ..store::at(self.all("taken"), 0) };
@@ -183,8 +185,8 @@ impl Queue<'_> {
         }
     }
 
-    /// Writes a value and applies `rest`, in one transaction if that fits into a request. Otherwise the value is written first, so that
-    /// an interruption loses nothing. The first comparison then guards `rest`.
+    /// Writes a value and applies `rest`, in one transaction if that fits into a request. Otherwise the value is
+    /// written first, so that an interruption loses nothing. The first comparison then guards `rest`.
     async fn move_value(
         &self,
         mut compare: Vec<Compare>,
@@ -205,7 +207,8 @@ impl Queue<'_> {
         self.only_if(compare, rest).await
     }
 
-    /// Takes a free job, and leaves the line of takers. The try counts from now on, because the taker may die of it.
+    /// Takes a free job and leaves the queue of waiting workers. The attempt is counted now, because the job may crash
+    /// the worker.
     pub(super) async fn take(&self, job: &mut Job, turn: &KeyValue) -> Done<bool> {
         job.tries.count += 1;
         let taker = format!("{}:{}", system::host_name(), std::process::id());
@@ -214,18 +217,19 @@ impl Queue<'_> {
         self.only_if(self.is_still_free(job), changes).await
     }
 
-    /// Gives up a free job that has had all its tries.
+    /// Moves a free job to the failed jobs, for example because it has used all its attempts.
     pub(super) async fn give_up(&self, job: &Job, why: &str) -> Done<bool> {
         self.move_to_failed(job, why, self.is_still_free(job)).await
     }
 
-    /// A job that is done is removed even if its lease has just ended.
+    /// Deletes a completed job, even if the worker's lease has just expired.
     pub(super) async fn finish(&self, job: &Job) -> Done<bool> {
         let gone = ["jobs", "tries", "taken"].map(|kind| delete(self.key(kind, &job.id)));
         self.only_if(vec![written_at(&job.stored.key, job.stored.mod_revision)], gone.into()).await
     }
 
-    /// The job comes back after the pause. Without one, this was its last try.
+    /// Records a failed attempt. The job becomes available again after `pause`. If `pause` is `None`, this was the last
+    /// attempt and the job moves to the failed jobs.
     pub(super) async fn fail(&self, job: &Job, lease: i64, why: &str, pause: Option<Duration>) -> Done<bool> {
         let (taken, noted) = (self.key("taken", &job.id), self.note(job, job.tries.count, why));
         let changes = match pause {
@@ -239,13 +243,13 @@ impl Queue<'_> {
         self.only_if(self.is_still_held(job, lease), changes).await
     }
 
-    /// Returns the job for a reason that is not its own, so the try does not count.
+    /// Releases a job that was interrupted through no fault of its own. The attempt is not counted.
     pub(super) async fn give_back(&self, job: &Job, lease: i64) -> Done<bool> {
         let noted = self.note(job, job.tries.count.saturating_sub(1), &job.tries.why);
         self.only_if(self.is_still_held(job, lease), vec![noted, delete(self.key("taken", &job.id))]).await
     }
 
-    /// Makes a new job of a failed one.
+    /// Puts a failed job back into the queue as a new job.
     pub(super) async fn retry(&self, failed: KeyValue) -> Done<bool> {
         let id = self.id("failed", &failed.key);
         let compare =
@@ -254,7 +258,7 @@ impl Queue<'_> {
         self.move_value(compare, self.key("jobs", &id), &failed.value, rest).await
     }
 
-    /// Makes a job available again that failed and could not be moved.
+    /// Releases a failed job that was marked `UNMOVABLE`.
     pub(super) async fn retry_unmovable(&self, taken: KeyValue) -> Done<bool> {
         let changes =
             vec![delete(taken.key.clone()), delete(self.key("tries", &self.id("taken", &taken.key)))];

@@ -1,4 +1,4 @@
-//! `queue list`.
+//! `queue list`: prints the jobs of one queue, or the job counts of all queues.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::{
     types::{Bytes, KeyRange},
 };
 
-/// The beginning of a job that is shown. `solder get` has all of it.
+/// The number of characters shown of a job's value. `solder get` shows the whole value.
 const SHOWN_LETTERS: usize = 60;
 
 pub(super) async fn queues(session: &Session) -> Result<(), Failure> {

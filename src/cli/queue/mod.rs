@@ -1,4 +1,4 @@
-//! `queue`: jobs of which each is done by one taker. `keys` says how they are stored.
+//! `solder queue`: job queues, where each job goes to one worker. `keys` describes how they are stored.
 
 mod keys;
 mod list;
@@ -19,7 +19,7 @@ use crate::{
     types::{KeyRange, hex},
 };
 
-/// A job that fails is moved by a transaction, which must fit into a request with its other keys.
+/// Limits the size of a job. The transaction that moves a failed job must fit in one request, with its other keys.
 const JOB_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Subcommand)]

@@ -1,4 +1,4 @@
-//! `queue take`: waits in the line of takers, takes a job, does it, and stores how that has ended.
+//! `queue take`: the worker. It waits for its turn, takes a job, runs it, and stores the outcome.
 
 use std::{
     cell::Cell,
@@ -29,10 +29,10 @@ use crate::{
     types::Bytes,
 };
 
-/// Linux takes 128 KiB for a variable with its name.
+/// Linux limits an environment variable, including its name, to 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 100_000;
 
-/// Pauses grow no further, unless the first one is longer.
+/// The longest retry delay, unless `--pause` itself is longer.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Args)]
@@ -60,13 +60,13 @@ pub(in crate::cli) struct Arguments {
     command: Vec<OsString>,
 }
 
-/// Why no job was done.
+/// Why the worker did not complete a job.
 enum Undone {
     Stopped,
-    /// This job was not done, and the next one may be.
+    /// This job was not completed, but the next job may succeed.
     Job(String),
     Cluster(ClientError),
-    /// The same would happen with every job.
+    /// A permanent error that would affect every job.
     Lasting(Failure),
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn run(queue: &Queue<'_>, arguments: &Arguments, session: &Sess
     }
 }
 
-/// Repeats a step until the cluster answers. The end of the lease limits that.
+/// Retries `step` while it fails with a transient error. The caller stops the retries when the worker's lease is lost.
 async fn insist<T>(mut step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
     let mut backoff = RECONNECT;
     loop {
@@ -147,7 +147,8 @@ impl Taker<'_> {
         done
     }
 
-    /// Returns the job, and the lease on which it is taken. Only waiting is interrupted: a job that was taken must be used or given back.
+    /// Waits for a job and takes it. Returns the job and the lease that holds it. A stop signal or `--wait` interrupts
+    /// only the waiting, because a job that was taken must be run or released.
     async fn claim(&self, turn: &Turn<'_>) -> Result<(Job, i64), Undone> {
         let Taker { queue, arguments, .. } = self;
         let ends = arguments.wait.and_then(|wait| Instant::now().checked_add(wait));
@@ -163,7 +164,7 @@ impl Taker<'_> {
         let place = found.kvs.pop().unwrap_or_default();
         loop {
             let next = async { Ok(insist(async || queue.next(place.lease).await).await.map(Some)?) };
-            // The member that is watched may hang while another one renews the lease.
+            // Restart the watch if lease renewal moves to another member, because the watched member may be hanging.
             let moved = async { Ok(turn.elsewhere().await.map(|()| None)?) };
             let Some((mut job, is_own)) = or(or(next, moved), async { Err(in_vain().await) }).await? else {
                 continue;
@@ -250,7 +251,7 @@ impl Taker<'_> {
         };
         match or(ended, ending).await.map_err(unusable)? {
             _ if lease.is_lost.get() => Err(Undone::Cluster(lease.lost().await)),
-            // A command that is told to end may do so with status 0, its work undone.
+            // A command that was sent a stop signal may exit with status 0 without finishing its work.
             _ if poll_once(self.stopped::<()>()).await.is_some() => Err(Undone::Stopped),
             status if status.success() => Ok(()),
             status => Err(Undone::Job(go::exit(status))),
@@ -258,14 +259,14 @@ impl Taker<'_> {
     }
 }
 
-/// The lease of a taker, as its steps see it.
+/// Tells the steps of a worker whether its lease is lost.
 struct Lease {
     is_lost: Cell<bool>,
     changed: Signal,
 }
 
 impl Lease {
-    /// Renews it. Never returns.
+    /// Renews the lease, and signals when it is lost. Never returns.
     async fn keep<T>(&self, turn: &Turn<'_>) -> T {
         turn.lost().await;
         self.is_lost.set(true);
@@ -283,7 +284,7 @@ impl Lease {
 }
 
 fn command(words: &[OsString], job: &Job) -> io::Result<Command> {
-    // A file, so that the command need not read it.
+    // Use a file rather than a pipe, so that nothing blocks if the command does not read its input.
     let input = File::from(memfd_create("job", MemfdFlags::CLOEXEC)?);
     input.write_all_at(&job.stored.value, 0)?;
     let mut command = Command::new(&words[0]);

@@ -1,18 +1,19 @@
-//! Replaces a file so that it is whole at every moment, and so that its program runs with it in the end.
+//! Replaces a rendered file atomically, and ensures that the program which uses the file eventually reloads it.
 //!
-//! Hidden files beside it, which patterns such as `conf.d/*` do not match, say after a power cut what is left to do:
+//! Hidden files in the same directory record the progress, so that a change can be recovered after a power failure.
+//! Patterns such as `conf.d/*` do not match them. The last column is the recovery action:
 //!
 //! ```text
 //!   .NAME.solder-new       the new text, before the swap                          remove it
-//!   .NAME.solder-old       the old file, until check and reload have worked       put it back
-//!   .NAME.solder-none      the same, where there was no file                      remove the file
-//!   .NAME.solder-reload    the program may run with another text than the file    reload
+//!   .NAME.solder-old       the old file, until check and reload have succeeded    restore it
+//!   .NAME.solder-none      replaces solder-old if the file did not exist          remove the file
+//!   .NAME.solder-reload    the program may have loaded different content          reload
 //! ```
 //!
-//! Going back needs no free space.
+//! A rollback needs no free space.
 //!
-//! A mount point cannot be replaced, and a container keeps the inode that it has mounted. Such a file is overwritten instead. It may be
-//! partial for a moment, and after a power cut until the old file is put back.
+//! A mount point cannot be replaced, and a container keeps the inode that it has mounted. Such a file is overwritten
+//! instead. It may be incomplete for a moment, or after a power failure until the old file is restored.
 
 use std::{
     cell::Cell,
@@ -32,9 +33,10 @@ use crate::{cli::go, system};
 
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
-/// A boot waits for a recovery, so that does not wait long for the lock.
+/// How long recovery waits for the directory lock. It is short because the boot waits for recovery.
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
+/// The output file, with its check and reload commands.
 pub(super) struct Target {
     pub(super) path: PathBuf,
     commands: Commands,
@@ -52,7 +54,7 @@ impl Target {
         self.next_reload_at.get()
     }
 
-    /// What to say after `install` has worked.
+    /// The message to print after `install` has succeeded.
     pub(super) fn done(&self, is_written: bool, revision: i64) -> String {
         let what = match (is_written, &self.commands.reload) {
             (false, _) => "is up to date",
@@ -63,7 +65,7 @@ impl Target {
         format!("{} {what}{revision}", self.path.display())
     }
 
-    /// Takes back a change that was interrupted.
+    /// Rolls back an interrupted change.
     pub(super) async fn recover(&self) -> Result<(), String> {
         self.open(RECOVERY_WAIT.min(self.commands.time_limit)).await.map(drop)
     }
@@ -84,7 +86,8 @@ impl Target {
         Ok(place)
     }
 
-    /// Gives the file this text, if there is one, and makes sure that the program has read the file. True: it had another text.
+    /// Writes `text`, if given, and ensures that the program has reloaded the file. Returns true if the content
+    /// changed.
     pub(super) async fn install(&self, text: Option<&[u8]>) -> Result<bool, String> {
         let (place, path) = (self.open(self.commands.time_limit).await?, self.path.display());
         let Some(text) = text.filter(|text| !fs::read(&place.file).is_ok_and(|old| old == *text)) else {
@@ -116,7 +119,7 @@ impl Target {
         place.accept().map_err(unwritable)
     }
 
-    /// Reloads if the program may run with another text than the file has.
+    /// Runs the reload command if the reload marker exists.
     async fn settle(&self, place: &Place) -> Result<(), String> {
         if place.reload.exists() {
             self.reload().await?;
@@ -125,7 +128,8 @@ impl Target {
         Ok(())
     }
 
-    /// Does not wait, because the reload that restores the old file is urgent. Each reload postpones the next change instead.
+    /// Reloads without waiting for `--min-interval`, because the reload after a rollback is urgent. Each reload
+    /// postpones the next change instead.
     async fn reload(&self) -> Result<(), String> {
         let Commands { reload: Some(line), min_interval, .. } = &self.commands else { return Ok(()) };
         let result = self.run(Some(line)).await;
@@ -156,7 +160,8 @@ fn with_path(check: &str, path: &Path) -> String {
     check.replace("'{}'", "{}").replace("\"{}\"", "{}").replace("{}", &quote::shell(&path.to_string_lossy()))
 }
 
-/// The file and those beside it. Their folder is locked, so a check never sees a file that another `render` is still trying.
+/// The paths of the output file and its hidden files. Holds a lock on their directory, so that a check never sees a
+/// file that another `render` has not yet accepted.
 struct Place {
     folder: File,
     file: PathBuf,
@@ -169,7 +174,8 @@ struct Place {
 
 impl Place {
     fn lock(mut file: PathBuf, in_place: bool) -> io::Result<Place> {
-        // As the kernel's limit. A link stays a link, also if its target does not exist yet.
+        // Resolve symlinks, even dangling ones, so that the target is replaced and not the link. The limit is the
+        // kernel's.
         const LINKS_MAX: usize = 40;
         for _ in 0..LINKS_MAX {
             let Ok(target) = fs::read_link(&file) else { break };
@@ -188,7 +194,7 @@ impl Place {
         Ok(Place { folder, file, new, old, none, reload, in_place })
     }
 
-    /// Keeps the old file, and writes the new one beside it.
+    /// Backs up the old file, and writes the new text to a hidden file.
     fn prepare(&self, text: &[u8]) -> io::Result<()> {
         if !self.file.try_exists()? {
             mark(&self.none)?;
@@ -225,7 +231,7 @@ impl Place {
         if !self.in_place || !self.file.exists() {
             match system::rename(source, &self.file) {
                 Err(error) if error.kind() == ErrorKind::ResourceBusy => {}
-                // If both are names of one file, a rename leaves both.
+                // If both paths are hard links to one file, rename leaves both in place.
                 renamed => return renamed.and_then(|()| remove(source).map(drop)),
             }
         }
@@ -247,7 +253,7 @@ impl Place {
         remove(&self.reload).map(drop)
     }
 
-    /// False: no change was under way.
+    /// Rolls back an unfinished change. Returns false if there was none.
     fn undo(&self) -> io::Result<bool> {
         remove(&self.new)?;
         if self.old.exists() {
@@ -263,7 +269,7 @@ impl Place {
     }
 }
 
-/// Never follows a link, which another user of the folder could have put there.
+/// Creates an empty marker file. Never follows a symlink, which another user of the directory could have planted.
 fn mark(path: &Path) -> io::Result<()> {
     match File::create_new(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
@@ -271,9 +277,9 @@ fn mark(path: &Path) -> io::Result<()> {
     }
 }
 
-/// False: it was not there.
+/// Removes a file. Returns false if it did not exist.
 fn remove(path: &Path) -> io::Result<bool> {
-    // On a read-only file system, even the removal of nothing fails.
+    // Check first: on a read-only file system, even removing a missing file fails.
     if fs::symlink_metadata(path).is_ok() { fs::remove_file(path).map(|()| true) } else { Ok(false) }
 }
 

@@ -10,7 +10,7 @@ use minijinja::{
 use super::{functions::Data, missing, quote};
 use crate::input;
 
-/// The beginning of a value that a message repeats.
+/// The number of characters of a value that an error message shows.
 const SHOWN_LETTERS: usize = 40;
 
 /// The name of a validating filter, what it accepts, and its test.
@@ -91,9 +91,9 @@ pub(super) fn wrong(why: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, why)
 }
 
-/// Refuses a value that is undefined or holds such a one, which would be written as nothing or as null.
+/// Rejects a value that is undefined or contains an undefined value. It would otherwise render as nothing or as null.
 pub(super) fn defined(value: &Value) -> Result<&Value, Error> {
-    /// As deep as JSON is read.
+    /// Matches the nesting limit of the JSON parser.
     const DEPTH_MAX: usize = 128;
     fn check(value: &Value, depth: usize) -> Result<(), Error> {
         match value.kind() {
@@ -108,7 +108,7 @@ pub(super) fn defined(value: &Value) -> Result<&Value, Error> {
     check(value, 0).map(|()| value)
 }
 
-/// With `indent=`, each part has a line.
+/// Serializes a value as JSON. With `indent=`, the output is pretty-printed.
 fn to_json(value: &Value, named: Kwargs) -> Result<String, Error> {
     let write = if named.get::<Option<usize>>("indent")?.is_some() {
         serde_json::to_string_pretty
@@ -119,7 +119,7 @@ fn to_json(value: &Value, named: Kwargs) -> Result<String, Error> {
     write(defined(value)?).map_err(|error| wrong(format!("the value cannot be written as JSON: {error}")))
 }
 
-/// Values of keys are texts, and "false" is one that is not empty.
+/// Parses strings such as "false" and "off". Stored values are strings, and Jinja treats any non-empty string as true.
 fn to_bool(value: &Value) -> Result<bool, Error> {
     let Some(text) = defined(value)?.as_str().filter(|text| !text.is_empty()) else {
         return Ok(value.is_true());
@@ -128,7 +128,8 @@ fn to_bool(value: &Value) -> Result<bool, Error> {
         .ok_or_else(|| wrong(format!("{text:?} is none of true, false, yes, no, on, off, 1, 0")))
 }
 
-/// A value that was put from a pipe or a file ends with a line break. The engine's filters would refuse it, or silently take their default.
+/// Trims a string before `convert` parses it. A value that was put from a pipe or a file ends with a line break, and
+/// the engine's filters would reject it or silently use their default.
 fn to_number(value: &Value, convert: impl FnOnce(&Value) -> Result<Value, Error>) -> Result<Value, Error> {
     let Some(text) = defined(value)?.as_str() else { return convert(value) };
     // A sensor's "nan" would become 0.

@@ -53,7 +53,7 @@ impl Data {
         jinja.add_filter("from_json", from_json);
     }
 
-    /// An argument may itself be stored data.
+    /// Removes line break marks (see `lines`) from an argument, which may itself be stored data.
     fn plain(&self, argument: &str) -> String {
         self.lines.plain(&argument.into()).to_string()
     }
@@ -87,7 +87,8 @@ impl Data {
         Ok(self.lines.stored(wanted.filter_map(|(_, board, instance)| describe(&board, &instance)).collect()))
     }
 
-    /// Returns service, board and instance for the keys that start and end like this. Skips invalid ones with a warning.
+    /// Returns the service, board and instance for each service key whose name starts with `start` and ends with `end`.
+    /// Skips invalid keys with a warning.
     fn instances(&self, start: &str, end: &str) -> Result<Vec<(String, String, Instance)>, Error> {
         let (mut reader, mut instances) = (self.reader(), Vec::new());
         for (key, value) in reader.below(&format!("{SERVICES}{start}")).map_err(wrong)? {
@@ -115,7 +116,7 @@ impl Data {
     }
 }
 
-/// `None`: the instance has no address.
+/// Converts an instance to a template value. Returns `None` if the instance has no address.
 fn describe(board: &str, instance: &Instance) -> Option<Value> {
     let (place, Instance { addresses, port, healthy, tags, weight, meta, .. }) =
         (instance.place()?, instance);

@@ -1,15 +1,16 @@
 //! Keeps stored data from adding lines to a rendered file.
 //!
-//! The template engine cannot tell where a string came from. So a template that reads line breaks and prints line breaks is rendered a
-//! second time. In that pass, each stored CR, LF and NUL is replaced by a *mark*: an unassigned code point that identifies the stored
-//! string. The marks then show which line breaks of the output are stored data.
+//! The template engine cannot tell where a string came from. So a template that reads line breaks and prints line
+//! breaks is rendered a second time. In that pass, each stored CR, LF and NUL is replaced by a *mark*: an unassigned
+//! code point that identifies the stored string. The marks then show which line breaks of the output are stored data.
 //!
 //! ```text
 //!   pass 1   address=/a.lan/10.0.0.9\nconf-script=x\n      the result
 //!   pass 2   address=/a.lan/10.0.0.9#conf-script=x\n       a mark in the middle of a line: rejected
 //! ```
 //!
-//! The second pass never changes the result. If it differs in more than its marks, it proves nothing, and the result is rejected too.
+//! The second pass never changes the result. If it differs in more than its marks, it proves nothing, and the result is
+//! rejected too.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -27,7 +28,7 @@ const BREAKS: [char; 3] = ['\n', '\r', '\0'];
 const FIRST_MARK: u32 = 0x4_0000;
 const STRINGS_MAX: usize = 0xa_0000 / 3;
 
-/// The filters whose output may contain stored line breaks.
+/// The filters whose output may contain stored line breaks ("allowing filters").
 const ALLOWING: [&str; 8] = ["raw", "indent", "shell", "json", "to_json", "tojson", "yaml", "pprint"];
 
 /// The filters that would treat a mark differently from a line break.
@@ -67,7 +68,8 @@ struct Tracked {
     /// The stored strings that contain line breaks. A mark encodes an index into this list.
     strings: Vec<Value>,
     indexes: HashMap<Value, usize>,
-    /// The strings that consist of nothing but stored data, with and without marks, in the form that `normalize` returns.
+    /// The strings that consist of nothing but stored data, with and without marks, in the form that `normalize`
+    /// returns.
     whole: HashSet<String>,
     /// The last output of an allowing filter.
     allowed: Option<Value>,
@@ -276,7 +278,8 @@ fn normalize(marked: &str) -> String {
     marked.trim_matches(|char| unmark_char(char).is_whitespace()).to_lowercase()
 }
 
-/// If `part` is a part of `subject`, it gets the marks that it has there. Otherwise all its line breaks count as stored.
+/// If `part` is a substring of `subject`, returns it with the marks that it has there. Otherwise marks all its line
+/// breaks as stored.
 fn restore_marks(part: &str, subject: &str, index: usize) -> String {
     let plain = if has_break(subject) { unmark(subject) } else { String::new() };
     match plain.find(part) {

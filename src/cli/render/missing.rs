@@ -1,7 +1,8 @@
-//! Makes a missing key an error, unless the template handles that very key.
+//! Makes a missing key an error, unless the template handles that specific key.
 //!
-//! The engine's undefined values have no identity, and some filters take them for empty strings. So `get` returns a placeholder. It
-//! counts as a problem until it reaches `default` or `is defined`, and again whenever it is used in another way.
+//! The engine's undefined values have no identity, and some filters treat them as empty strings. So `get` returns a
+//! placeholder instead. The placeholder counts as a problem until it reaches `default` or `is defined`. Each other use
+//! of it counts as another problem.
 
 use std::{
     collections::BTreeMap,

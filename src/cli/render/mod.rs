@@ -1,4 +1,4 @@
-//! `render TEMPLATE FILE`: keeps a file in step with keys, and a program in step with that file.
+//! `render TEMPLATE FILE`: renders a file from keys, keeps it up to date, and reloads the program that uses it.
 //!
 //! ```text
 //!   template + keys at one revision --> text --differs--> swap, check, reload --fails--> old file back, retry
@@ -6,8 +6,9 @@
 //!        +------------- a key that was read changes, or the template does ------------------------+
 //! ```
 //!
-//! `template` renders the text. Its `functions` get keys from the `reader`, and its `filters` validate and `quote` them. `missing` and
-//! `lines` reject output that lacks a key or has injected lines. `file` replaces the file, and runs commands with `shell`.
+//! `template` renders the text. Its `functions` get keys from the `reader`, and its `filters` validate and `quote`
+//! them. `missing` and `lines` reject output that lacks a key or has injected lines. `file` replaces the file, and runs
+//! commands with `shell`.
 
 mod file;
 mod filters;
@@ -45,16 +46,16 @@ use crate::{
     signal::{moment, returning},
 };
 
-/// Changes with less time between them become one, for at most `COLLECTED_MAX`.
+/// Debounce time. Changes that are closer together than this are combined, for at most `COLLECTED_MAX`.
 const QUIET: Duration = Duration::from_millis(200);
 const COLLECTED_MAX: Duration = Duration::from_secs(2);
 
-/// A unit that never gets ready must not hold the file back for ever.
+/// Limits the wait for the boot to finish, so that a unit that never becomes ready cannot block the file forever.
 const BOOT_WAIT_MAX: Duration = Duration::from_secs(120);
 
 const TEMPLATE_POLL: Duration = Duration::from_secs(2);
 
-/// No key tells of a new address of the board, of a file that was edited, or of a server that hangs.
+/// Render at least this often. No watch event reports a new address of the board, an edited file or a hanging server.
 const RENDER_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
@@ -112,9 +113,9 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     }
     let is_checked_in_place = commands.check.as_ref().is_some_and(|check| !check.contains("{}"));
     let target = Target::new(file, commands, in_place);
-    // Each attempt begins with the same step, and reports its errors.
+    // Ignore errors here. Each attempt starts with the same recovery and reports them.
     let _ = target.recover().await;
-    // At a boot, programs that read the file wait for this. Without systemd there is nothing to tell.
+    // At boot, programs that read the file wait for this notification. Without systemd, it does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     if once {
         Timer::after(chance(splay)).await;
@@ -129,7 +130,8 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         return Ok(());
     }
     if is_checked_in_place && std::env::var_os("NOTIFY_SOCKET").is_some() {
-        // A program that starts while a bad file is being checked fails, and stays down. How the boot has gone does not matter.
+        // Wait for the boot to finish. A program that starts while a bad file is being checked would fail and stay
+        // down. The outcome of the boot does not matter.
         let _ = shell::run("systemctl is-system-running --wait", BOOT_WAIT_MAX).await;
     }
     let trouble = Trouble::new(&format!("render {}", target.path.display()));
@@ -141,6 +143,7 @@ fn warn(reads: &Reads, already_printed: &BTreeSet<String>) {
     reads.warnings.difference(already_printed).for_each(|warning| tell!("Warning: {warning}"));
 }
 
+/// The long-running loop that keeps the file up to date.
 struct Keeper<'a> {
     target: Target,
     trouble: &'a Trouble,
@@ -148,7 +151,7 @@ struct Keeper<'a> {
     is_first: bool,
 }
 
-/// An attempt that is repeated until it works or the text is another one.
+/// A failed install. It is retried until it succeeds or the rendered text changes.
 struct Failed {
     text: Option<Vec<u8>>,
     retry_at: Instant,
@@ -221,7 +224,7 @@ impl Keeper<'_> {
     }
 }
 
-/// Returns when the keys have to be read again. False: only because the watch has ended.
+/// Waits until the keys must be read again. Returns true if they changed, and false if the watch failed.
 async fn keys_changed(client: &Client, reads: &Reads) -> bool {
     if reads.ranges.is_empty() {
         return pending().await;
@@ -234,7 +237,7 @@ async fn keys_changed(client: &Client, reads: &Reads) -> bool {
         while let Ok(Some(_)) = or(quiet(), changes.next()).await {}
         return true;
     }
-    // If the reason lasts, the next read meets it too, and reports it.
+    // If the error persists, the next read hits it too and reports it.
     Timer::after(Duration::from_secs(1)).await;
     false
 }

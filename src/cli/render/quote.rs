@@ -1,4 +1,5 @@
-//! Quotes a value, so that its line breaks and quotation marks cannot end it early in a file.
+//! Quotes values for shell, INI, systemd and YAML files, so that line breaks and quotation marks cannot end a value
+//! early.
 
 use std::fmt::Write as _;
 
@@ -8,7 +9,7 @@ pub(in crate::cli) fn shell(text: &str) -> String {
 
 /// INI has no standard. Plain values stay bare. Others get quotes and the escapes that both git and systemd read.
 ///
-/// Returns the character that cannot be written: git has no escape for CR or NUL, and systemd ends a line at both.
+/// The error is the character that cannot be written: git has no escape for CR or NUL, and systemd ends a line at both.
 pub(super) fn ini(text: &str) -> Result<String, char> {
     if text.trim() == text && !text.contains(|char: char| char.is_control() || "\"'\\;#".contains(char)) {
         return Ok(text.to_owned());
@@ -30,8 +31,8 @@ pub(super) fn systemd(text: &str) -> Result<String, char> {
     }
 }
 
-/// JSON is YAML, with two exceptions. YAML forbids some characters or takes them for line breaks. And YAML 1.1 reads a number with an
-/// exponent as a string unless it has a point and a signed exponent.
+/// JSON is YAML, with two exceptions. YAML forbids some characters or takes them for line breaks. And YAML 1.1 reads a
+/// number with an exponent as a string unless it has a point and a signed exponent.
 pub(super) fn yaml(json: &str) -> String {
     let (mut yaml, mut is_string, mut chars) = (String::new(), false, json.chars().peekable());
     while let Some(char) = chars.next() {

@@ -1,4 +1,5 @@
-//! Reads what a template asks for, all at one revision, and remembers it for the watch. It blocks, so it runs on the template's thread.
+//! Reads the keys that a template requests, all at one revision, and records the ranges to watch. The reads block, so
+//! they run on the template's thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,19 +15,20 @@ use crate::{
     types::{Bytes, KeyRange},
 };
 
-/// What a template reads is in memory at once, beside its output.
+/// Limits the data that a template reads. All of it is in memory at once, along with the output.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The memory of a key beside its bytes.
+/// The memory overhead per key, in addition to the bytes of the key and value.
 const KEY_OVERHEAD_BYTES: usize = 128;
 
-/// Each range is a request and a watch.
+/// Limits the number of ranges, because each range costs a request and a watch.
 const RANGES_MAX: usize = 2000;
 
+/// What one render has read, with any errors and warnings.
 #[derive(Default)]
 pub(super) struct Reads {
     pub(super) ranges: Vec<KeyRange>,
-    /// 0: nothing was read.
+    /// The revision of all reads, or 0 if nothing was read.
     pub(super) revision: i64,
     pub(super) error: Option<ClientError>,
     /// Items that were skipped, and why.
@@ -101,12 +103,12 @@ impl Reader {
         Some(format!("the key {}", Vec::from_iter(keys).join(" or ")))
     }
 
-    /// What the board that is asked says of itself.
+    /// Fetches and caches `/self` from the first endpoint.
     pub(super) fn own(&mut self) -> Result<&serde_json::Value, String> {
         let own = match self.own.take() {
             Some(own) => own,
             None => {
-                // Another endpoint would be another board.
+                // Do not fail over: another endpoint would describe a different board.
                 let first = self.client.of(&self.client.options().endpoints[0]);
                 let page =
                     block_on(first.page("GET", "/self")).map_err(|error| self.reads.failed("self", error))?;

@@ -1,4 +1,4 @@
-//! Runs a check or a reload.
+//! Runs a check or reload command in a shell, with a time limit, and captures its output for error messages.
 
 use std::{
     fs::File,
@@ -15,10 +15,10 @@ use rustix::{
 
 use crate::{cli::go, input::write_duration, signal::within};
 
-/// The end of the output that becomes part of a message.
+/// How many bytes from the end of the output an error message includes.
 const REASON_BYTES_MAX: u64 = 800;
 
-/// The error names the command, how it has ended, and what it has printed.
+/// Runs `line`. An error includes the command, its exit status and the end of its output.
 pub(super) async fn run(line: &str, time_limit: Duration) -> Result<(), String> {
     match failure(line, time_limit).await {
         Ok(None) => Ok(()),
@@ -39,7 +39,7 @@ async fn failure(line: &str, time_limit: Duration) -> io::Result<Option<String>>
     if status.is_none() {
         kill_process_group(group, Signal::KILL)?;
     }
-    // Such a daemon must not fill the memory.
+    // Keep such a daemon from filling memory through the inherited file.
     fcntl_add_seals(&output, SealFlags::GROW)?;
     let how = match status {
         Some(status) if status.success() => return Ok(None),

@@ -17,10 +17,10 @@ use crate::{
     input,
 };
 
-/// Steps of the template engine: enough for a hundred thousand lines, and seconds on the smallest board.
+/// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on the smallest board.
 const FUEL: u64 = 5_000_000;
 
-/// The text is in memory beside the old file.
+/// Limits the output, which is held in memory along with the old file.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 
 /// A message names at most this many missing keys.

@@ -1,4 +1,4 @@
-//! Which accesses stay valid in the restored cluster.
+//! Lets the operator choose which access tokens stay valid after a restore or a recovery.
 
 use crate::{
     cli::{Failure, question},
@@ -7,12 +7,12 @@ use crate::{
 };
 
 pub(super) struct Choice {
-    /// As it was typed. `None`: not yet.
+    /// The value of `--accesses` or the reply to the prompt. `None` if there is neither yet.
     pub(super) given: Option<String>,
 }
 
 impl Choice {
-    /// Asks while the service still runs, if that knows the accesses. Errors: as `of`.
+    /// Prompts before the service is stopped, if the running server can list the tokens. Fails on an unknown name.
     pub(super) fn ask_early(&mut self, client: &Client) -> Result<(), Failure> {
         let known = async_io::block_on(client.accesses()).map(|list| list.accesses).unwrap_or_default();
         let names: Vec<String> = known.into_iter().map(|access| access.name).collect();
@@ -23,14 +23,15 @@ impl Choice {
         Ok(())
     }
 
-    /// Those of `known` that stay. `are_present`: they are valid now, and not only in the snapshot. Errors: a name is not among them.
+    /// Returns the tokens in `known` that stay valid. Fails if a chosen name is not in `known`. `are_present` means
+    /// that `known` comes from the board's current data rather than from the snapshot.
     pub(super) fn of(&self, known: &[String], are_present: bool) -> Result<Vec<String>, Failure> {
         if known.is_empty() {
             return Ok(Vec::new());
         }
         let given = self.given.clone().or_else(|| ask(known));
         match given.as_deref().map(input::bare) {
-            // Some of an old snapshot may have been revoked since.
+            // Tokens from an old snapshot may have been revoked since, so by default they are dropped.
             None => Ok(if are_present { known.to_vec() } else { Vec::new() }),
             Some(all) if all.is_empty() || all.eq_ignore_ascii_case("all") => Ok(known.to_vec()),
             Some(none) if none.eq_ignore_ascii_case("none") => Ok(Vec::new()),
@@ -48,7 +49,7 @@ impl Choice {
     }
 }
 
-/// `None`: there is no terminal.
+/// Prompts for the tokens to keep. Returns `None` if there is no terminal.
 fn ask(known: &[String]) -> Option<String> {
     question::answer(&format!(
         "These accesses are known: {}. Which of them stay valid? [all, none, or names; Enter: all]",

@@ -1,15 +1,16 @@
-//! `solder restore`: gives the board on which Solder runs as a service the data of a snapshot.
+//! `solder restore`: restores this board from a snapshot. Solder must be installed as a service.
 //!
 //! ```text
-//!   check the whole file --> stop --> new data directory --> exchange it with the old --> start --> until it serves --> "restored"
-//!                              ^                                                                         |
-//!                              +-- all as before, if anything fails -------------------------------------+
+//!   verify the snapshot --> stop --> build a new data directory --> swap it in --> start --> wait until it serves
+//!                            ^                                                                  |
+//!                            +-- roll back if any step fails -----------------------------------+
 //! ```
 //!
-//! The board begins a new cluster, which the others join. Accesses, invitations and the CA are those of the data before, as far as the
-//! snapshot is of the same cluster: what was revoked since the backup stays revoked. The same holds for users and their passwords.
+//! The board starts a new cluster, which the other boards then join. If the snapshot is from the same cluster as the
+//! board's current data, the access tokens, invitations, CA, users and passwords come from the current data. So
+//! whatever was revoked after the backup stays revoked.
 //!
-//! Not here: how a store is made of a snapshot (`snapshot`, `member`).
+//! `crate::snapshot` and `crate::member` build the store from the snapshot.
 
 mod accesses;
 mod probe;
@@ -71,7 +72,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     if unit.is_running {
         choice.ask_early(&client)?;
     }
-    // A connection that is lost, or an impatient operator, does not leave the board without its service.
+    // A lost SSH connection or Ctrl-C must not leave the board without its service.
     let _heard = super::child::stop_signals();
     let mut restoring =
         Restore { file, unit: &unit, settings: &settings, looked: &looked, saved_ca, owner, aside: None };
@@ -107,14 +108,14 @@ struct Done {
     keys: u64,
     name: String,
     has_ca: bool,
-    /// The accesses that are valid, and those that were given up.
+    /// The access tokens that stay valid. `lost_accesses` has the tokens that were dropped.
     accesses: Vec<String>,
     lost_accesses: Vec<String>,
-    /// The users as they were before the restore. `None`: that is unknown, so they are those of the snapshot.
+    /// The users from before the restore. `None` if they are unknown, in which case the snapshot's users apply.
     users: Option<Vec<String>>,
-    /// Services and their checks are described in the data directory.
+    /// The data directory has a file with the board's services and their checks.
     has_services: bool,
-    /// The others that have to be restored from the same snapshot before the cluster serves.
+    /// Other boards must be restored from the same snapshot before the cluster can serve.
     waits: bool,
 }
 
@@ -123,7 +124,7 @@ struct Restore<'a> {
     unit: &'a Unit,
     settings: &'a Settings,
     looked: &'a Looked,
-    /// From the file beside the snapshot.
+    /// The CA from `FILE.authority`, if that file exists.
     saved_ca: Option<CaCopy>,
     owner: (u32, u32),
     aside: Option<Aside>,
@@ -133,7 +134,7 @@ impl Restore<'_> {
     fn run(&mut self, choice: &Choice, client: &Client) -> Result<Done, Failure> {
         self.unit.stop()?;
         let dir = &self.settings.data_dir;
-        // A damaged store is a reason to restore.
+        // Ignore errors: a damaged store is a common reason to restore.
         let before =
             Predecessor::of(dir).ok().flatten().filter(|before| before.is_of(self.looked.head.cluster));
         let own_ca = before.as_ref().and_then(|before| before.ca(dir, self.looked.head.cluster).ok());
@@ -145,7 +146,7 @@ impl Restore<'_> {
             None => Inherited::of_snapshot(self.looked),
         };
         let known = inherited.accesses();
-        // Clients trust the boards by the CA, or by the certificate that the settings name.
+        // A token is only useful if clients still trust the board, through the CA or a configured certificate.
         let can_keep = ca.is_some() || self.settings.client_tls.is_some();
         let accesses = if can_keep { choice.of(&known, before.is_some())? } else { Vec::new() };
         let lost_accesses = known.into_iter().filter(|name| !accesses.contains(name)).collect();
@@ -177,7 +178,7 @@ impl Restore<'_> {
     }
 }
 
-/// True: it waits for others that are to be restored as well.
+/// Checks whether the restored server serves. `Done(true)` means that it waits for other boards to be restored too.
 async fn serves(client: &Client, is_alone: bool) -> Result<Answer<bool>, ClientError> {
     match client.range(&store::at(KeyRange::single(b"solder"), 0)).await {
         Ok(_) => Ok(Answer::Done(false)),
@@ -190,7 +191,7 @@ async fn serves(client: &Client, is_alone: bool) -> Result<Answer<bool>, ClientE
     }
 }
 
-/// Puts everything back, and says so.
+/// Rolls back to the old data, and returns an error that reports both the failure and the result of the rollback.
 fn undo(unit: &Unit, aside: Option<Aside>, failure: Failure, verb: &str) -> Failure {
     let why = failure.reason();
     let roll_back = || -> Result<(), Failure> {

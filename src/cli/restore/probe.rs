@@ -1,4 +1,5 @@
-//! Asks the boards of this cluster for their state, before a recovery. It uses the peer protocol, which needs no quorum and no access token.
+//! Queries the state of the cluster's boards before a recovery. It uses the peer protocol, which needs no quorum and no
+//! access token.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Prober {
     asker: Asker,
     own_urls: Vec<PeerUrl>,
-    /// This board has the CA key. `None`: the cluster was set up with `--initial-cluster`, and has no CA of its own.
+    /// Whether this board has the CA key. `None` if the cluster was set up with `--initial-cluster` and has no CA of
+    /// its own.
     pub(super) has_ca_key: Option<bool>,
 }
 
@@ -28,7 +30,7 @@ pub(super) struct Probe {
 pub(super) struct Board {
     pub(super) name: String,
     pub(super) is_voter: bool,
-    /// Its greeting, or why there is none.
+    /// The board's peer greeting, or the reason why the probe failed.
     pub(super) state: Result<Greeting, String>,
 }
 

@@ -1,7 +1,7 @@
 //! `solder recover`: continues with this board alone, after the other boards are lost for good.
 //!
 //! ```text
-//!   probe the others --> confirm --> stop --> convert a copy --> exchange it with the original --> start --> wait until it serves
+//!   probe the others --> confirm --> stop --> convert a copy --> swap it in --> start --> wait until it serves
 //! ```
 //!
 //! The original directory is never changed. It is the backup, and it is put back if a step fails.

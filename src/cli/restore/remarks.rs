@@ -1,4 +1,4 @@
-//! What a restore leaves for the operator to do. Printed to standard error, behind what was done.
+//! Prints the operator's next steps after a restore. They go to standard error, after the result.
 
 use std::path::Path;
 
@@ -31,7 +31,7 @@ pub(super) fn tell(done: &Done, looked: &Looked, settings: &Settings, old: Optio
     }
     tell_users(done, looked);
     let others = others(done, looked);
-    // Boards of a list are restored each by itself.
+    // Boards listed in `--initial-cluster` do not rejoin. Each is restored separately.
     if !others.is_empty() && settings.initial_cluster.len() <= 1 {
         let urls = if done.has_ca { "" } else { "; earlier URLs are no longer valid" };
         tell!(
@@ -62,7 +62,7 @@ fn tell_users(done: &Done, looked: &Looked) {
     }
 }
 
-/// The other boards of the cluster from which the snapshot is.
+/// The names of the other boards in the snapshot's cluster.
 fn others(done: &Done, looked: &Looked) -> Vec<String> {
     let members = looked.members.iter().filter(|(id, _)| ![NodeId(0), USERS].contains(id));
     let names = members.filter_map(|(_, row)| MemberRow::decode(row).ok()).map(|row| row.name);
@@ -71,7 +71,8 @@ fn others(done: &Done, looked: &Looked) -> Vec<String> {
     names
 }
 
-/// A snapshot does not have how services are checked: the board has that beside its store, and this one is new.
+/// Returns the commands that add this board's services again. Service checks are stored in a file in the data
+/// directory, not in the snapshot, so a board without that file has lost them.
 fn services(done: &Done, looked: &Looked, settings: &Settings) -> Vec<String> {
     if done.has_services {
         return Vec::new();

@@ -1,7 +1,8 @@
-//! Saves the cluster's CA with its key beside a snapshot.
+//! Saves the cluster's CA certificate and key next to a snapshot, in `FILE.authority`.
 //!
-//! The key is read from a data directory of this machine, by a user who may read that directory. It lets any board join the
-//! cluster, so no server sends it to a client, not even over TLS or on the same board, where every user and program can ask.
+//! The key is read from a local data directory, so the user must be able to read that directory. The key lets any board
+//! join the cluster. So a server never sends it to a client, not even over TLS or on the same board, where any user or
+//! program could request it.
 
 use std::{
     ffi::OsString,
@@ -28,7 +29,7 @@ pub(super) struct Held {
     key: Bytes,
 }
 
-/// The CA in the data directory `dir`; `None`: the one of the service, or the one that `solder serve` would use.
+/// Reads the CA from the data directory `dir`. The default is the directory of the service or of `solder serve`.
 pub(super) fn held(dir: Option<&Path>) -> Result<Held, Failure> {
     let dir = match dir {
         Some(dir) => dir.to_owned(),
@@ -39,8 +40,8 @@ pub(super) fn held(dir: Option<&Path>) -> Result<Held, Failure> {
     Ok(Held { copy, key })
 }
 
-/// Saves the CA only beside a snapshot of that member's own cluster. Unrelated clusters may have the same id, but never the
-/// same keys.
+/// Saves the CA next to the snapshot, but only if the member that holds the CA is in the snapshot. This compares member
+/// keys, because unrelated clusters can have the same cluster ID.
 pub(super) fn keep(held: Option<&Held>, snapshot: &Path) -> Result<(), Failure> {
     let Some(Held { copy, key }) = held else { return Ok(()) };
     let is_it = |row: &[u8]| MemberRow::decode(row).is_ok_and(|row| row.key == *key);

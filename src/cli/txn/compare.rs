@@ -1,4 +1,4 @@
-//! `mod("key") > "0"`.
+//! Parses one condition of a transaction, such as `mod("key") > "0"`.
 
 use crate::{
     cli::{Failure, Status, go},
@@ -33,7 +33,8 @@ pub(super) fn parse(line: &[u8]) -> Result<Compare, Failure> {
     Ok(Compare { result, target, key: key.into(), operand, ..Compare::default() })
 }
 
-/// The target and the value of a comparison; the inner `None`: the value is not a number.
+/// Parses the target and operand of a comparison. The outer `None` means an unknown target, and the inner `None` an
+/// invalid number.
 fn operand(target: &str, value: &[u8]) -> Option<(CompareTarget, Option<CompareOperand>)> {
     let text = str::from_utf8(value).unwrap_or_default();
     let number = go::parse_int(text, 10).ok();
@@ -82,7 +83,7 @@ impl Parts {
     }
 }
 
-/// Skips blanks, of which there must be at least one.
+/// Skips whitespace. Returns `None` if there is none.
 fn blanks(text: &[u8]) -> Option<&[u8]> {
     text.first().is_some_and(u8::is_ascii_whitespace).then(|| text.trim_ascii_start())
 }

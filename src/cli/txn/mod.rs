@@ -1,4 +1,5 @@
-//! `txn`: reads conditions, operations for when all of them hold, and operations for when not. An empty line ends each part.
+//! `txn`: reads a transaction and runs it. The input has three parts, each ended by an empty line: the conditions, the
+//! operations to run if they all hold, and the operations to run otherwise.
 
 mod compare;
 mod operation;
@@ -48,13 +49,13 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     session.print(&Answer::Txn(&response))
 }
 
-/// Is standard input a file? The output of a pipe may be incomplete.
+/// Whether standard input is a regular file. Input from a pipe may be truncated.
 fn is_file(input: io::Stdin) -> bool {
     let copy = input.as_fd().try_clone_to_owned().map(File::from);
     copy.and_then(|file| file.metadata()).is_ok_and(|metadata| metadata.is_file())
 }
 
-/// Parses a transaction, without a server. Errors: why it is invalid.
+/// Parses a transaction without contacting a server. The error explains why the text is invalid.
 pub fn parse(text: &[u8]) -> Result<TxnRequest, String> {
     let script = Script::new(Box::new(text), false, false);
     read(script, &mut |_| ()).map_err(|failure| failure.line.unwrap_or_default())
@@ -114,7 +115,7 @@ mod tests {
         for text in ["\nput a b\n\nget a\n", "\nput a b\n\nget a"] {
             assert_eq!(parsed(text).as_ref(), Ok(&whole), "{text:?}");
         }
-        // Editors take away the empty lines at the end of a file.
+        // Editors strip the empty lines at the end of a file.
         let file =
             |text: &'static str| read(Script::new(Box::new(text.as_bytes()), false, true), &mut |_| ()).ok();
         assert_eq!(file("\nput a b"), parsed("\nput a b\n\n\n").ok());
@@ -167,7 +168,7 @@ mod tests {
         assert_eq!(put("\nput k \"a\nb\" --lease \"1\"\nput l -5\n\n\n"), ["a\nb", "-5"]);
         let refused = parse(b"\nput k 'a\nb' c\n\n\n").expect_err("three words");
         assert!(refused.starts_with("Error: invalid txn request: put k 'a\\nb' c: write "), "{refused}");
-        // As etcdctl passes over a quote that never ends.
+        // Like etcdctl, ignore a quote that is never closed.
         assert_eq!(put("\nput k 'tis\nput l 'twas\n\n\n"), ["tis", "twas"]);
     }
 
@@ -191,7 +192,7 @@ mod tests {
         ];
         for (text, complaint) in cases {
             let (status, found) = parsed(&format!("{text}\n\n\n\n")).expect_err(text);
-            // What follows is ours: how to write it.
+            // The advice after ": write " is Solder's addition.
             let etcdctls = found.split(": write ").next();
             assert_eq!((status, etcdctls), (Status::InvalidInput, Some(complaint)), "{text:?}");
         }

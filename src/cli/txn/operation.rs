@@ -1,4 +1,4 @@
-//! `put key value`, `get key`, `del key`, with the flags they have as commands.
+//! Parses one operation of a transaction: `put`, `get` or `del`, with the flags of the standalone command.
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
@@ -36,7 +36,7 @@ pub(super) fn parse(line: &[u8]) -> Result<RequestOp, Failure> {
             ))
         })?;
     Ok(match operation {
-        // Standard input has the transaction, so it cannot have the value as well.
+        // Standard input carries the transaction, so the value cannot come from there.
         Operation::Put(put) => RequestOp::Put(put.request(None)?),
         Operation::Get(get) => RequestOp::Range(get.request()?),
         Operation::Del(del) => RequestOp::DeleteRange(del.request()?),

@@ -12,7 +12,7 @@ pub(super) struct Script<'a> {
     lines: Lines<Box<dyn BufRead + 'a>>,
     /// Lines that were read ahead.
     ahead: VecDeque<Line>,
-    /// A user types the input: no line may wait for the next one.
+    /// The input is interactive, so a statement cannot continue on the next line.
     is_typed: bool,
     /// The input is a file, so its end is the end of the transaction. A pipe may have ended early, and an incomplete
     /// transaction must not be run.

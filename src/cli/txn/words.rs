@@ -1,10 +1,10 @@
-//! A line cut into words as etcdctl cuts it: `"double\n quoted"`, `'single quoted'`, or up to a blank.
+//! Splits a line into words as etcdctl does. A word is `"double\n quoted"`, `'single quoted'`, or ends at whitespace.
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt as _};
 
 use crate::cli::go;
 
-/// `None`: an escape that there is none of. A quote that never ends is passed over.
+/// Returns `None` for an invalid escape sequence. A quote that is never closed is ignored.
 pub(in crate::cli) fn split(line: &[u8]) -> Option<Vec<OsString>> {
     let mut words = Vec::new();
     let mut rest = line;
@@ -29,7 +29,7 @@ pub(in crate::cli) fn split(line: &[u8]) -> Option<Vec<OsString>> {
     Some(words.into_iter().map(OsString::from_vec).collect())
 }
 
-/// The quote that a word of the line begins with and that does not end in it.
+/// Returns the quote character if a word opens a quote that is not closed on this line.
 pub(super) fn open_quote(line: &str) -> Option<char> {
     let mut rest = line;
     loop {
@@ -42,21 +42,21 @@ pub(super) fn open_quote(line: &str) -> Option<char> {
                 None => return Some(first),
             }
         } else {
-            // `value("k")`: what is compared is quoted behind a parenthesis.
+            // In `value("k")`, a quote can also start right after a parenthesis.
             let after = &rest[rest.find(|c: char| c.is_whitespace() || c == '(').unwrap_or(rest.len())..];
             after.strip_prefix('(').unwrap_or(after)
         };
     }
 }
 
-/// Does a quote that was opened before end in this line, at the end of a word?
+/// Whether a quote from an earlier line is closed on this line, at the end of a word.
 pub(super) fn closes(line: &str, quote: char) -> bool {
     end_of(line.as_bytes(), quote).is_some_and(|end| {
         line[end + 1..].chars().next().is_none_or(|after| after.is_whitespace() || after == ')')
     })
 }
 
-/// Where the closing quote stands. `text` begins behind the opening one.
+/// The index of the closing quote. `text` starts after the opening quote.
 fn end_of(text: &[u8], quote: char) -> Option<usize> {
     let mut is_escaped = false;
     text.iter().position(|byte| {

@@ -1,9 +1,10 @@
-//! Puts a board's data aside and other data in its place, so that a power cut at any moment leaves one or the other.
+//! Replaces a board's data directory and keeps the old directory as a backup. A power failure at any moment leaves
+//! either the old or the new data in place.
 //!
 //! ```text
-//!   DIR.new                  is filled, while DIR is as it was
+//!   DIR.new                  is filled while DIR is unchanged
 //!   DIR      <-exchanged->   DIR.new
-//!   DIR.old-2026-12-24       the former data, which only the operator deletes
+//!   DIR.old-2026-12-24       the backup, which only the operator deletes
 //! ```
 
 use std::{
@@ -18,22 +19,22 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::{cli::failure::Failure, logging::utc, member, services::KEPT_FILE};
 
-/// A data directory with new content.
+/// A completed replacement of a data directory, which the caller then keeps or undoes.
 pub(in crate::cli) struct Aside {
     dir: PathBuf,
     owner: (u32, u32),
-    /// Where the former data is. `None`: there was none.
+    /// The path of the backup, or `None` if there was no old data.
     old: Option<PathBuf>,
 }
 
-/// `fill` makes the new directory at the path that it gets, with all that belongs there. Afterwards everything in it is the owner's. If it
-/// fails, `dir` is as before.
+/// Replaces `dir` with a new directory that belongs to `owner`. `fill` must create and populate the directory at the
+/// path that it is given. If `fill` fails, `dir` is unchanged.
 pub(in crate::cli) fn replace(
     dir: &Path,
     owner: (u32, u32),
     fill: impl FnOnce(&Path) -> Result<(), Failure>,
 ) -> Result<Aside, Failure> {
-    // Behind a link lies the directory that is to be replaced.
+    // If the path is a symlink, replace its target.
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let is_used =
         fs::read_dir(&dir).is_ok_and(|mut files| files.any(|file| file.is_ok_and(|file| counts(&file))));
@@ -53,11 +54,11 @@ pub(in crate::cli) fn replace(
         own(&new, owner).and_then(|()| exchange(&new, &dir)).map_err(|error| Failure::of_file(&dir, &error))
     });
     if let Err(failure) = made {
-        // It is of no use, and it may be why the disk is full.
+        // The partial directory is useless, and may be the reason why the disk is full.
         let _ = fs::remove_dir_all(&new);
         return Err(failure);
     }
-    // What `new` names now was in `dir` before.
+    // After the exchange, `new` holds the old data.
     if !is_used {
         let _ = fs::remove_dir_all(&new);
         return Ok(Aside { dir, owner, old: None });
@@ -65,13 +66,13 @@ pub(in crate::cli) fn replace(
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let date = utc(now_s).split('T').next().unwrap_or_default().to_owned();
     let old = free_name(&beside(&dir, &format!(".old-{date}")));
-    // The data is there all the same.
+    // If the rename fails, the backup stays under the name `new`.
     let old = if fs::rename(&new, &old).is_ok() { old } else { new };
     Ok(Aside { dir, owner, old: Some(old) })
 }
 
 impl Aside {
-    /// The new data is in use. Returns where the former is. A store that no client has ever used is not kept.
+    /// Accepts the new data and returns the path of the backup. Deletes the backup if no client ever used that store.
     pub(in crate::cli) fn keep(self) -> Option<PathBuf> {
         let old = self.old?;
         match member::use_of(&old, "") {
@@ -80,7 +81,7 @@ impl Aside {
         }
     }
 
-    /// Gives the former data its place back, and removes the new.
+    /// Restores the old data and deletes the new data.
     pub(in crate::cli) fn undo(self) -> Result<(), Failure> {
         let Some(old) = &self.old else {
             return self.clear().map_err(|error| Failure::of_file(&self.dir, &error));
@@ -92,7 +93,7 @@ impl Aside {
                 self.dir.display()
             ))
         })?;
-        // `old` names what was new.
+        // After the exchange, `old` holds the new data.
         let _ = fs::remove_dir_all(old);
         Ok(())
     }
@@ -106,7 +107,7 @@ impl Aside {
     }
 }
 
-/// Makes a directory for a board without data. What the board serves is not the cluster's, and stays.
+/// Creates an empty data directory. The board's service definitions are kept, because they are not cluster data.
 pub(in crate::cli) fn blank(new: &Path, former: &Path) -> Result<(), Failure> {
     DirBuilder::new().mode(0o700).create(new).map_err(|error| Failure::of_file(new, &error))?;
     keep_services(new, former)
@@ -117,7 +118,7 @@ pub(in crate::cli) fn keep_services(new: &Path, former: &Path) -> Result<(), Fai
     member::unless_missing(copied).map_err(|error| Failure::of_file(&new.join(KEPT_FILE), &error))
 }
 
-/// An unused directory has at most what a failed start or the file system leaves there.
+/// Whether a file counts as data. An unused directory may contain files from a failed start or from the file system.
 fn counts(file: &fs::DirEntry) -> bool {
     !["LOCK", "lost+found"].iter().any(|name| file.file_name() == *name)
 }
@@ -128,7 +129,7 @@ fn is_mount_point(dir: &Path) -> bool {
     device(dir).is_some_and(|own| Some(own) != above)
 }
 
-/// `/var/lib/solder` and `.new` are `/var/lib/solder.new`.
+/// Appends to the directory's name: `/var/lib/solder` and `.new` give `/var/lib/solder.new`.
 fn beside(dir: &Path, ending: &str) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_os_string();
     name.push(ending);
@@ -141,12 +142,12 @@ fn free_name(path: &Path) -> PathBuf {
     names.find(|name| fs::symlink_metadata(name).is_err()).expect("there are more numbers than files")
 }
 
-/// Afterwards `dir` has what `new` had, and the other way round. If there was no `dir`, there is no `new`.
+/// Swaps the two directories. If `dir` does not exist, renames `new` to `dir`.
 fn exchange(new: &Path, dir: &Path) -> io::Result<()> {
     match renameat_with(CWD, new, CWD, dir, RenameFlags::EXCHANGE) {
         Ok(()) => {}
         Err(rustix::io::Errno::NOENT) => fs::rename(new, dir)?,
-        // File systems that cannot exchange.
+        // This file system does not support an atomic exchange.
         Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => {
             let between = free_name(&beside(dir, ".moving"));
             fs::rename(dir, &between)?;

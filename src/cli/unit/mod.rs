@@ -1,4 +1,5 @@
-//! Solder as a service of this board: its unit, as systemd knows it, its settings and its data.
+//! Queries and controls this board's `solder.service` through `systemctl`. The submodules load the service's settings,
+//! replace its data directory, and wait for it after a restart.
 
 pub(super) mod aside;
 pub(super) mod settings;
@@ -22,15 +23,15 @@ const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,I
                           ConfigurationDirectory,StateDirectory";
 
 pub(super) struct Unit {
-    /// As the unit has them; empty if it names none.
+    /// The unit's `User=` and `Group=`, or empty if it sets none.
     pub(super) user: String,
     pub(super) group: String,
-    /// The unit's own variables. Those of its files are not among them.
+    /// The unit's `Environment=` variables. Variables from `EnvironmentFile=` are not included.
     environment: String,
-    /// As the unit has them, without their usual places.
+    /// The unit's `ConfigurationDirectory=` and `StateDirectory=`, relative to `/etc` and `/var/lib`.
     config_dir: String,
     state_dir: String,
-    /// It serves, or tries to.
+    /// The service is active, starting or reloading.
     pub(super) is_running: bool,
     /// Its process has exited with an error.
     has_failed: bool,
@@ -38,26 +39,26 @@ pub(super) struct Unit {
     status_text: String,
 }
 
-/// The start that a restart ended. The default stands for no restart.
+/// Holds the systemd invocation ID from before a restart. The default value means that there was no restart.
 #[derive(Default)]
 pub(super) struct Restart {
     ended: String,
 }
 
-/// What the service does now.
+/// The current state of the service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// The process from before the restart still ends, or the new one has not begun.
+    /// The old process is still stopping, or the new process has not started.
     Restarting,
-    /// The server is not ready; what it says of itself.
+    /// The server is not ready yet. Holds its status text.
     Starting(String),
     Ready,
-    /// The process has ended, or waits for the operator; what it said last.
+    /// The process has exited, or is waiting for the operator. Holds its last status text.
     Failed(String),
 }
 
 impl Unit {
-    /// `None`: there is no such unit, or no systemd.
+    /// Returns `None` if there is no such unit or no systemd.
     pub(super) fn find() -> Option<Unit> {
         let mut found = show().ok()?;
         if found.get("LoadState").is_none_or(|state| state == "not-found") {
@@ -77,14 +78,14 @@ impl Unit {
         })
     }
 
-    /// Returns at once: a board that waits for its cluster counts as starting.
+    /// Restarts the service without waiting. systemd would block for as long as the board waits for its cluster.
     pub(super) fn restart(&self) -> Result<Restart, String> {
         let ended = show()?.remove("InvocationID").unwrap_or_default();
         systemctl(&["restart", "--no-block", UNIT])?;
         Ok(Restart { ended })
     }
 
-    /// Returns once the process has ended.
+    /// Stops the service and waits until the process has exited.
     pub(super) fn stop(&self) -> Result<(), String> {
         systemctl(&["stop", UNIT]).map(drop)
     }
@@ -94,7 +95,8 @@ impl Unit {
     }
 }
 
-/// Explains why these endpoints accept no connections. On a board with the service, `solder serve` would start a second, empty store.
+/// Explains why these endpoints accept no connections. If the service is installed, the advice avoids `solder serve`,
+/// which would start a second, empty store.
 pub(super) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Condition {
     let is_local = |endpoint: &str| {
         endpoint.parse::<Endpoint>().is_ok_and(|endpoint| {

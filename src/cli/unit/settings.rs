@@ -1,4 +1,4 @@
-//! The service's settings, as its server reads them, and the user that it runs as.
+//! Loads the settings as the systemd service would, and finds the user and group that it runs as.
 
 use std::{
     collections::BTreeMap,
@@ -14,14 +14,14 @@ use crate::{
     input,
 };
 
-/// What the unit reads before it starts the server.
+/// The unit's `EnvironmentFile=`.
 pub(in crate::cli) const ENVIRONMENT: &str = "/etc/default/solder";
 
 const USERS: &str = "/etc/passwd";
 const GROUPS: &str = "/etc/group";
 
-/// Where the settings of this board's server come from: from the service, if there is one. Flags and variables describe another server,
-/// which is started by hand.
+/// Returns the environment to resolve settings in. This is the service's environment if there is a service, unless
+/// flags or variables describe another server that is started by hand.
 pub(in crate::cli) fn surroundings(flags: &Flags) -> Result<Surroundings, String> {
     let here = Surroundings::here()?;
     match Unit::find().filter(|_| !config::is_described(flags, &here)) {
@@ -46,7 +46,7 @@ impl Unit {
         directory("STATE_DIRECTORY", "/var/lib", &self.state_dir)
     }
 
-    /// `file`: another settings file in the place of the service's.
+    /// Loads the service's settings. `file` overrides the path of the config file.
     pub(in crate::cli) fn settings(&self, file: Option<&Path>) -> Result<Settings, String> {
         let surroundings = self.surroundings(file)?;
         config::resolve(&Flags::default(), &surroundings)
@@ -73,7 +73,8 @@ impl Unit {
         Ok(Surroundings { environment, directory: "/".into(), ..here })
     }
 
-    /// The ids of the service's user and group: those of its data, which exists once the service has run, or those that the unit names.
+    /// The UID and GID of the service. They come from the data directory if the service has created it, or else from
+    /// the unit.
     pub(in crate::cli) fn owner(&self, data: &Path) -> Option<(u32, u32)> {
         let of_data = fs::metadata(data).map(|found| (found.uid(), found.gid()));
         let users = fs::read_to_string(USERS).unwrap_or_default();
@@ -95,13 +96,14 @@ impl Unit {
     }
 }
 
-/// The one that the variable names, as for a process of the service; else the unit's, below its usual place.
+/// Returns the directory in `variable`, which systemd sets for a service's processes. Otherwise returns the unit's
+/// directory under `place`.
 fn directory(variable: &str, place: &str, of_unit: &str) -> PathBuf {
     let first = of_unit.split([' ', ':']).next().filter(|first| !first.is_empty());
     std::env::var_os(variable).map_or_else(|| Path::new(place).join(first.unwrap_or("solder")), PathBuf::from)
 }
 
-/// Of a user or group as a unit gives it: by number, or by its name in a file like /etc/group.
+/// Resolves a user or group to its ID. `name` is a number, or a name in `names`, the text of a file like `/etc/group`.
 fn id(names: &str, name: &str) -> Option<u32> {
     name.parse().ok().or_else(|| entry(names, name, 2)?.parse().ok())
 }
@@ -114,7 +116,7 @@ fn entry(names: &str, name: &str, field: usize) -> Option<String> {
         .map(str::to_owned)
 }
 
-/// Of a file as `EnvironmentFile=` of a unit reads it.
+/// Parses a file of variables as systemd's `EnvironmentFile=` does.
 fn variables(file: &[u8]) -> Result<BTreeMap<String, String>, String> {
     let text = input::text(file).map_err(|error| format!("{ENVIRONMENT}: {error}"))?;
     let settings = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
@@ -122,7 +124,7 @@ fn variables(file: &[u8]) -> Result<BTreeMap<String, String>, String> {
     Ok(pairs.map(|(name, value)| (name.trim().to_owned(), input::bare(value).to_owned())).collect())
 }
 
-/// `A=b "C=d e"`, as systemctl shows variables.
+/// Parses variables as `systemctl show` prints them: `A=b "C=d e"`.
 fn words(shown: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     let mut rest = shown.trim();

@@ -1,4 +1,4 @@
-//! Waits until the restarted server answers as a command needs it.
+//! Polls the restarted service until the server reaches the state that a command waits for.
 
 use std::{
     thread::sleep,
@@ -14,15 +14,15 @@ use crate::{
 
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// A server that is ready answers at its address.
+/// How long to tolerate failed requests after systemd reports the server as ready.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// What the server says, once it serves.
+/// The result of one poll of the server.
 pub(in crate::cli) enum Answer<T> {
-    /// Why it is not as the command needs it.
+    /// Keep waiting, for this reason.
     NotYet(String),
     Done(T),
-    /// Why it never will be.
+    /// Waiting cannot help, for this reason.
     Refused(String),
 }
 
@@ -34,9 +34,9 @@ pub(in crate::cli) fn client(settings: &Settings) -> Result<Client, String> {
     Ok(Client::new(Options::new(vec![endpoint])))
 }
 
-/// Asks until there is an answer. `tell` gets what the server waits for, whenever that changes.
+/// Calls `ask` until it returns `Done`. Calls `tell` with the reason for waiting whenever that reason changes.
 ///
-/// Errors: why there will be none, however long the server tries.
+/// Fails if the service fails, `ask` returns `Refused`, or the server does not respond within `SILENCE_MAX`.
 pub(in crate::cli) fn until<T>(
     unit: &Unit,
     restart: &Restart,

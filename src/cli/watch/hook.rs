@@ -1,4 +1,4 @@
-//! Runs the user's command for events.
+//! Runs the user's command for watch events, with an optional random delay and retries.
 
 use std::{
     collections::BTreeMap,
@@ -21,14 +21,14 @@ use crate::{
 };
 
 pub(super) struct Hook {
-    /// Empty: there is no command.
+    /// The program and its arguments, or empty if there is no command.
     command: Vec<OsString>,
     /// The longest random delay. The command then runs once for all events until then.
     splay: Option<Duration>,
     on_failure: OnFailure,
     /// The last event, while its random delay lasts.
     pending: Option<Run>,
-    /// The keys for whose newest event the command has failed.
+    /// The scheduled retries, one for each key whose newest event made the command fail.
     retries: BTreeMap<Bytes, Run>,
 }
 
@@ -39,7 +39,7 @@ type Variables = [(&'static str, OsString); 8];
 pub(super) const EVENT: &str = "SOLDER_WATCH_EVENT";
 const VALUE: &str = "SOLDER_WATCH_VALUE";
 
-/// The memory for events that wait for another try.
+/// The memory limit for scheduled retries.
 const RETRIES_BYTES_MAX: usize = 16 << 20;
 
 /// What happens when the command fails.
@@ -83,7 +83,7 @@ impl Hook {
             match self.splay {
                 None => self.execute(run).await?,
                 Some(_) => {
-                    // One run stands for all changes before it.
+                    // One run covers all earlier changes.
                     self.retries.clear();
                     self.pending = Some(run);
                 }
@@ -133,7 +133,7 @@ impl Hook {
         if on_failure == OnFailure::End { Err(Failure::silent(Status::Error)) } else { Ok(()) }
     }
 
-    /// Returns the end of the message about the failure.
+    /// Schedules a retry unless too many are waiting. Returns a suffix for the error message.
     fn retry(&mut self, mut run: Run) -> String {
         let (key, pause) = (go::quote(&run.key), run.backoff.next_pause());
         if self.retries.values().map(Run::bytes).sum::<usize>() > RETRIES_BYTES_MAX {
@@ -144,7 +144,8 @@ impl Hook {
     }
 }
 
-/// Runs the command with all variables that fit into an environment: a value must have no zero byte, and there is a size limit.
+/// Runs the command with all variables that fit into an environment: a value must have no zero byte, and there is a
+/// size limit.
 fn run(words: &[OsString], variables: &Variables) -> io::Result<ExitStatus> {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);

@@ -1,4 +1,4 @@
-//! `watch -i`: lines from standard input, each `watch KEY …` or `progress`.
+//! `watch -i`: reads `watch KEY …` and `progress` commands from standard input, one per line.
 
 use std::{fmt::Display, io::BufReader};
 
@@ -29,7 +29,7 @@ pub(super) async fn run(session: &Session, defaults: &Defaults) -> Result<(), Fa
     executor.run(watches.read(defaults).or(fatal)).await
 }
 
-/// The watches that were started by lines.
+/// The watches that input lines have started.
 struct Watches<'a, 'e> {
     session: &'a Session,
     executor: &'e LocalExecutor<'a>,
@@ -78,7 +78,7 @@ impl<'a> Watches<'a, '_> {
                 self.begin(Follower { watch, hook, events_max: usize::MAX });
             }
             Some("progress") => self.progress.retain(|watch| {
-                // A watch that has not handled the last request yet needs no other.
+                // If the channel is full, a progress request is already pending.
                 !matches!(watch.try_send(()), Err(smol::channel::TrySendError::Closed(())))
             }),
             _ => tell!("Invalid command {shown} (only support watch)"),

@@ -99,7 +99,8 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     }
 }
 
-/// The server's reason is printed already. Streams have no room for what helps.
+/// Builds the error for a canceled watch. The server's reason is already printed. The advice is added here, because a
+/// watch stream has no field for it.
 fn canceled(response: &WatchResponse) -> Failure {
     let is_for = |error: AuthError| response.cancel_reason.ends_with(&error.to_string());
     let advice = if is_for(AuthError::UserNameEmpty) {
@@ -112,7 +113,7 @@ fn canceled(response: &WatchResponse) -> Failure {
     Failure::new(Status::Interrupted, format_args!("watch is canceled by the server{advice}"))
 }
 
-/// The defaults for what is watched: ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END, or SOLDER_…
+/// The default range to watch, from `SOLDER_WATCH_KEY` and `SOLDER_WATCH_RANGE_END`, or `ETCDCTL_*` in etcdctl mode.
 pub(super) struct Defaults {
     key: Option<OsString>,
     range_end: Option<OsString>,
@@ -167,11 +168,11 @@ impl Basic {
     }
 }
 
-/// A watch and its output.
+/// A watch, and the command to run for its events.
 struct Follower<'a> {
     watch: Watch<'a>,
     hook: Hook,
-    /// The most events of one message.
+    /// The maximum number of events to handle from one message.
     events_max: usize,
 }
 

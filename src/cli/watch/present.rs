@@ -1,4 +1,4 @@
-//! `watch --now`: handles the current keys first, then each change, as long as this runs.
+//! `watch --now`: handles the current keys first, and then each change.
 //!
 //! ```text
 //!   read at revision R --differences to the last run--> command     watch from R + 1 --events--> command
@@ -6,8 +6,8 @@
 //!        +----------- history was compacted, or the cluster restored -----+
 //! ```
 //!
-//! No change is missed or handled twice, because the revision at which each key was last handled is remembered. So a board that
-//! was away for longer than history is kept also learns which keys were deleted.
+//! The command remembers the revision at which it last handled each key, so no change is missed or handled twice. This
+//! also lets it detect deleted keys after the board was offline for longer than history is kept.
 
 use std::collections::BTreeMap;
 
@@ -24,13 +24,13 @@ use crate::{
     types::{Bytes, KeyRange},
 };
 
-/// This many of the largest values fit into a small board's memory.
+/// The number of keys per page. This many values of the maximum size fit into a small board's memory.
 const PAGE: i64 = 8;
 
 /// The revision at which each key was last handled.
 type Known = BTreeMap<Bytes, i64>;
 
-/// Ends after the first change with `once`, else never.
+/// Runs forever, or until the first change if `once` is set.
 pub(super) async fn run(
     request: WatchCreateRequest,
     mut follower: Follower<'_>,
@@ -75,7 +75,8 @@ fn note(known: &mut Known, response: &WatchResponse) {
     }
 }
 
-/// Handles all keys that differ from `known`. Returns the revision that was read, and evidence of its history.
+/// Handles all keys that differ from `known`. Returns the revision that was read, and a `Seen` that lets the watch
+/// detect a changed history.
 async fn tell_present(
     request: &WatchCreateRequest,
     known: &mut Known,
@@ -90,8 +91,8 @@ async fn tell_present(
     loop {
         let page = match read(&range, session).await {
             Ok(page) => page,
-            // The revision of a page was compacted meanwhile, or the next endpoint does not have it yet: everything is read
-            // again.
+            // The revision of a page was compacted meanwhile, or the next endpoint does not have it yet: everything is
+            // read again.
             Err(error) if store::may_pass(&error) => {
                 known.append(&mut present);
                 (range, first) = (all.clone(), None);
@@ -126,7 +127,8 @@ async fn tell_present(
     }
 }
 
-/// The newest data of the cluster, or this board's own if there is no majority: a lamp need not wait for other boards.
+/// Tries a linearizable read, and falls back to a serializable read without a quorum. A lamp need not wait for other
+/// boards.
 async fn read(range: &RangeRequest, session: &Session) -> Result<RangeResponse, ClientError> {
     match session.client.range(range).await {
         Err(error) if error.is_transient() => {
