@@ -1,6 +1,8 @@
-//! Accepts connections. A connection is a *stranger* until its other side has secured it and greeted; then it is a peer's.
+//! Accepts incoming connections and dispatches them by purpose. A connection is a *stranger* until the other side has
+//! completed the TLS handshake and sent its greeting.
 //!
-//! A stranger that cannot be understood is disconnected without an answer. One that has greeted is told why it is refused.
+//! A stranger that sends invalid data is disconnected without a response. If a valid greeting is rejected, the response
+//! gives the reason.
 
 use std::{
     io,
@@ -22,7 +24,7 @@ use super::{
     },
 };
 
-/// When the system has run out of descriptors or memory, some may be free again after this time.
+/// The delay after `accept` fails, for example because the system has run out of file descriptors or memory.
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn accept(shared: Rc<Shared>, listener: PeerListener) {
@@ -69,7 +71,7 @@ async fn serve(shared: Rc<Shared>, number: u64, socket: Async<TcpStream>, addres
             shared.totals.borrow_mut().strangers_failed += 1;
             let text =
                 format!("a connection from {address} ended before it was accepted as a peer's: {error}");
-            // A peer that closes without an answer has seen that this board is not the one that it was looking for.
+            // A peer closes silently if this board is not the member that it wanted to reach.
             match error.kind() {
                 io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => log::debug!("{text}"),
                 _ => shared.warn(&text),
@@ -80,7 +82,7 @@ async fn serve(shared: Rc<Shared>, number: u64, socket: Async<TcpStream>, addres
             leave();
             greeted(&shared, stream, theirs, address).await;
         }
-        // All others remain strangers to the end, or until they have proven that they may join.
+        // Other connections count as strangers until they close, or until they prove that they may join.
         Ok((stream, theirs)) if theirs.purpose == Purpose::Join => {
             Joining { shared: &shared, theirs: &theirs, address }.run(stream, leave).await;
             leave();

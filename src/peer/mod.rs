@@ -1,4 +1,4 @@
-//! Peers: messages between members, over sockets.
+//! The peer transport: carries messages between members over TCP or TLS.
 //!
 //! ```text
 //!   Peers::send --> Peer --+--> Lane urgent: Queue --> session ==> TCP or TLS ==> its board
@@ -8,38 +8,42 @@
 //!
 //! | layer, from the top | holds |
 //! |---|---|
-//! | `peers`, `accept` | the interface; takes connections, and passes each to the layer that its greeting asks for |
-//! | `exchange` | short connections for one question: the members, the CA key, a certificate, joining |
-//! | `link` | lasting connections: dialling, queues, sessions |
-//! | `tls` | keys and certificates of boards, which certificates are trusted, handshakes on a thread of their own |
-//! | `protocol` | greetings, frames and limits: bytes, without sockets |
+//! | `peers`, `accept` | the public interface; accepts connections and dispatches each by the purpose in its greeting |
+//! | `exchange` | short-lived connections for one request: the member list, the CA key, a certificate, joining |
+//! | `link` | long-lived connections: dialling, queues, sessions |
+//! | `tls` | keys and certificates of boards, certificate verification, handshakes on a dedicated thread |
+//! | `protocol` | the wire format of greetings and frames, and limits; no sockets |
 //!
 //! A layer imports only those below it: see `tests/project/layers.rs`.
 //!
-//! - Sending never waits. What does not fit is dropped and counted (`queue` says what and why). Each peer has queues of its own.
-//! - There are two lanes to a peer, so that a heartbeat never waits behind a gigabyte. An Append that is too large for the urgent
-//!   lane goes by bulk, and so do all that follow, until the peer has confirmed that it has received everything in bulk (`peer`).
-//! - A connection carries messages both ways, whichever side made it. If both sides connect at the same time there are two
-//!   connections, and both send on the one that the smaller id made. The other stays idle and is closed by the side that made it.
-//!   So the sides do not close each other's connections in turn. And a board that others cannot reach, because its address is
-//!   new, gets answers on the connections that it made itself.
-//! - Voters keep an urgent connection to each other (`MemberAddress::is_kept`). All others are made when there is something to
-//!   send, and closed when idle, so a hundred learners do not connect to each other.
-//! - No message is read from a connection before its greeting, which must come from a member of this cluster, within limits of
-//!   time and bytes (`greeting`).
-//! - A member with a key in the member table must show that key on each connection, whichever side made it, before anything that
-//!   it says counts. A successor that the key itself has named is as good (`identity::handover`).
-//! - TCP itself detects failed links: a connection ends when data is not acknowledged within `Limits::silence_timeout`, and each
-//!   side sends a ping or a pong about every `Limits::beat`. Raft detects a peer that is connected but hangs.
-//! - The engine learns at once of a new connection (`PeerEvent::Met`) and of a process that died, since its connections were
-//!   closed (`PeerEvent::Lost`).
+//! - Sending never blocks. Each peer has its own queues. If a queue is full, messages are dropped and counted (see
+//!   `queue`).
+//! - Each peer has two *lanes*, urgent and bulk, with separate connections. So a heartbeat never waits behind a large
+//!   transfer. An Append that is too large for the urgent lane uses the bulk lane. Later Appends follow it there until
+//!   the peer confirms that it has received them all (see `peer`).
+//! - A connection carries messages both ways, whichever side dialled. So a board whose new address is unknown to the
+//!   others still receives responses on the connections that it dialled.
+//! - If both sides dial at the same time, both send on the connection that the member with the smaller ID dialled. The
+//!   other connection goes idle, and the side that dialled it closes it. This keeps the two sides from repeatedly
+//!   closing each other's connections.
+//! - Voters keep urgent connections to each other open (`MemberAddress::is_kept`). All other connections are opened on
+//!   demand and closed when idle, so a hundred learners do not connect to each other.
+//! - Each connection starts with a *greeting*, the protocol's hello message, which is limited in time and size. No
+//!   messages are read until the greeting shows that the sender is a member of this cluster (see `greeting`).
+//! - If the member table lists a key for a member, the member must present that key on every connection, in either
+//!   direction, before anything it sends is trusted. A successor key signed by the listed key is also accepted
+//!   (`identity::handover`).
+//! - TCP detects failed links. Each side sends a ping or pong about every `Limits::beat`, and the connection fails if
+//!   data is not acknowledged within `Limits::silence_timeout`. Raft detects a peer that is connected but hangs.
+//! - The engine is notified immediately of a new connection (`PeerEvent::Met`), and of a peer process that exited and
+//!   thereby closed its connections (`PeerEvent::Lost`).
 //!
-//! Memory of an idle connection, with its share of its peer and of the task that connects: about 15 KB, and with TLS at most 28
-//! KB more, besides the system's own for a socket. In use: up to 32 KB that wait to be written, a frame that is read or written,
-//! and the lane's queue, which shares its entries with the log.
+//! An idle connection uses about 15 KB, including its share of the peer and the dial task but not the kernel's socket
+//! memory. TLS adds at most 28 KB. An active connection also holds up to 32 KB of pending writes, the frame being read
+//! or written, and the lane's queue, which shares its entries with the Raft log.
 //!
-//! Not here: what messages mean, which members a cluster admits, threads except for handshakes, disks except for keys and
-//! certificates.
+//! This module does not interpret messages or decide which boards to admit. It uses threads only for handshakes and
+//! other blocking work, and the disk only for keys and certificates.
 
 mod accept;
 mod exchange;
@@ -78,29 +82,31 @@ pub struct PeerTable {
     pub members: Vec<MemberAddress>,
     /// Ids that are never accepted again.
     pub removed: BTreeSet<NodeId>,
-    /// All members including this one: the answer to boards that ask.
+    /// All members including this one, as returned to boards that request the member list.
     pub member_list: Vec<ListedMember>,
-    /// Accept guests: members of this cluster that are not in the list and were not removed. A board that does not lead must do
-    /// so: its list may be older than a new leader, and it learns the newer list only from that leader. A leader's list is always
-    /// the newest.
+    /// Whether to accept *guests*: members of this cluster that are neither listed nor removed. Non-leaders must accept
+    /// them, because their list may not include a new leader yet, and only that leader can send the newer list. A
+    /// leader's list is always current.
     pub takes_guests: bool,
     /// This board knows a leader.
     pub is_led: bool,
 }
 
+/// How to reach and authenticate one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberAddress {
     pub id: NodeId,
     pub urls: Vec<PeerUrl>,
     /// Keep an urgent connection to it, even if there is nothing to send: both members vote.
     pub is_kept: bool,
-    /// The incarnation of its data, as it has published it; 0: not published yet. A greeting with another one is refused.
+    /// The random ID of the member's data directory, or 0 if it is not published yet. A greeting with a different
+    /// incarnation is rejected.
     pub incarnation: u64,
-    /// SHA-256 of its public key. A connection that has not shown this key is not this member's. Empty: it is identified by
-    /// certificate files, or not at all.
+    /// SHA-256 of the member's public key, which each of its connections must present. Empty if the member is
+    /// authenticated by certificate files, or not at all.
     pub key: Bytes,
-    /// It may receive the CA key: it votes, or the leader says that it is about to.
+    /// The member may receive the CA key, because it is a voter or the leader is about to promote it.
     pub votes: bool,
-    /// It sends this board its store, and may be unable to connect to it, so the bulk connection is kept, too.
+    /// Keep the bulk connection open too. The member sends its store to this board, and may be unable to dial it.
     pub fills: bool,
 }

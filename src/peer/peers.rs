@@ -1,4 +1,4 @@
-//! The interface of this module: all peers of a member.
+//! `Peers`, the public interface of the peer transport.
 
 use std::{
     cell::RefCell,
@@ -31,10 +31,10 @@ use super::{
 pub struct Options {
     pub cluster: ClusterId,
     pub member: NodeId,
-    /// The incarnation of this board's data.
+    /// The random ID of this board's data directory.
     pub incarnation: u64,
-    /// The current start of this process, so that peers can tell whether its storage went back in time. The default tells
-    /// nothing.
+    /// Identifies this run of the process, so that peers can detect that its storage was rolled back. The default value
+    /// disables the detection.
     pub start: Start,
     /// Needed for `https` listeners and peers.
     pub tls: Option<Tls>,
@@ -57,7 +57,7 @@ impl Options {
     }
 }
 
-/// See the module `peer`. Stays on the thread of its executor. Its tasks end with it.
+/// A member's connections to all its peers. It stays on its executor's thread, and dropping it stops its tasks.
 pub struct Peers {
     shared: Rc<Shared>,
     accepting: RefCell<Vec<Task<()>>>,
@@ -66,7 +66,8 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// `rng` randomizes pauses. Errors: one line that names the certificate's file and what is wrong with it.
+    /// Starts accepting connections. `rng` adds jitter to retry delays. The error is one line that names the
+    /// certificate file and the problem.
     pub fn start(
         options: Options,
         listeners: Vec<PeerListener>,
@@ -91,8 +92,8 @@ impl Peers {
         *self.accepting.borrow_mut() = listeners.into_iter().map(accepting).collect();
     }
 
-    /// Replaces the listeners and the TLS identity. Existing connections go on. Reads files. Errors: as for `start`; then nothing
-    /// has changed.
+    /// Replaces the listeners and the TLS identity, without affecting existing connections. Blocks on file I/O. Fails
+    /// like `start`, and then changes nothing.
     pub fn listen(&self, listeners: Vec<PeerListener>, tls: Option<Tls>) -> Result<(), String> {
         self.shared.set_tls(start_tls(tls, self.wall_clock, &listeners)?);
         self.accept(listeners);
@@ -103,7 +104,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Accepts no more connections until `listen`. Once the future is done the ports are free, also for addresses that overlap.
+    /// Stops accepting connections until `listen` is called. When the future completes, the ports can be bound again,
+    /// even with overlapping addresses.
     pub fn close_listeners(&self) -> impl Future<Output = ()> + use<> {
         let accepting = self.accepting.take();
         async {
@@ -113,8 +115,8 @@ impl Peers {
         }
     }
 
-    /// Asks the other voters in turn for the CA key, which `BoardTls::keep_ca_key` checks and keeps, and for the key of the
-    /// CA for https, if there is such a CA. `only`: asks just this voter. Errors: the answer of each.
+    /// Requests the CA key, and the HTTPS CA key if there is one, from each other voter in turn, or just from `only`.
+    /// Pass the result to `BoardTls::keep_ca_key`, which verifies and stores it. The error lists each voter's failure.
     pub fn ask_ca_key(
         &self,
         only: Option<NodeId>,
@@ -122,12 +124,13 @@ impl Peers {
         ca_key::ask(self.shared.clone(), only)
     }
 
-    /// Asks the voters in turn for a certificate for this public key, which `BoardTls::renew` needs. Errors: the answer of each.
+    /// Requests a certificate for this public key from each voter in turn, for use with `BoardTls::renew`. The error
+    /// lists each voter's failure.
     pub fn ask_certificate(&self, public_key: Bytes) -> impl Future<Output = Result<Bytes, String>> + use<> {
         certificate::ask(self.shared.clone(), Frame::Certify(public_key))
     }
 
-    /// The same for the listener for clients of this board.
+    /// Like `ask_certificate`, but requests this board's HTTPS certificate.
     pub fn ask_listener_certificate(
         &self,
         request: ListenerRequest,
@@ -135,7 +138,8 @@ impl Peers {
         certificate::ask(self.shared.clone(), Frame::CertifyListener(request))
     }
 
-    /// Sends a message to the member that it names. Never waits. Any message may be lost, and is if no member has that id.
+    /// Queues a message for its recipient without blocking. Any message may be lost. A message for an unknown member is
+    /// dropped.
     pub fn send(&self, message: PeerMessage) {
         let (_, to) = message.ends();
         if let Some(peer) = self.shared.peer(to) {
@@ -148,8 +152,8 @@ impl Peers {
         self.shared.last_candidacy.set(term);
     }
 
-    /// Sets what peers are told of this board: the end of its log, the voters if there are just two, and `Memory::is_old`. Peers
-    /// learn the first when they connect, and changes of the other two at once.
+    /// Sets the state that this board reports to peers: its last log entry, the voters if there are exactly two, and
+    /// `Memory::is_old`. Peers learn the last entry when they connect. Changes to the other two are sent immediately.
     pub fn set_standing(&self, last: EntryId, two_voters: Option<[NodeId; 2]>, is_old: bool) {
         let shared = &self.shared;
         shared.last.set(last);
@@ -161,7 +165,8 @@ impl Peers {
         }
     }
 
-    /// Sets the first entry of the term in which this board leads. Call it before sending that entry. See `Memory::hear`.
+    /// Sets the first entry of the term in which this board leads. Call it before sending that entry. See
+    /// `Memory::hear`.
     pub fn set_term_start(&self, start: EntryId) {
         self.shared.term_start.set(Some(start));
     }
@@ -171,13 +176,13 @@ impl Peers {
         self.shared.inbox.take(into, waker);
     }
 
-    /// Sets what admits boards. Without it, boards that want to join are told to retry later.
+    /// Sets the handler for join requests. Without a handler, joining boards are told to retry later.
     pub fn set_reception(&self, reception: Rc<dyn Reception>) {
         *self.shared.reception.borrow_mut() = Some(reception);
     }
 
-    /// Takes the current member table: connects to new members, tells removed ones and disconnects them. Others keep their
-    /// connections, even if their address has changed.
+    /// Applies the current member table. Connects to new members, and notifies and disconnects removed members. Other
+    /// members keep their connections, even if their address has changed.
     pub fn set_members(&self, peer_table: PeerTable) {
         let PeerTable { members, removed, member_list, takes_guests, is_led } = peer_table;
         let stay: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
@@ -235,12 +240,12 @@ impl Peers {
         }
     }
 
-    /// In the order of their ids.
+    /// Returns the metrics of each peer, ordered by ID.
     pub fn figures(&self) -> Vec<PeerFigures> {
         self.shared.peers.borrow().values().map(|peer| peer.figures()).collect()
     }
 
-    /// In the order of their ids.
+    /// Returns the reachability of each peer, ordered by ID.
     pub fn reach(&self) -> Vec<PeerReach> {
         self.shared.peers.borrow().values().map(|peer| peer.reach()).collect()
     }
@@ -249,7 +254,7 @@ impl Peers {
         self.shared.totals.borrow().clone()
     }
 
-    /// Says goodbye to all peers, and waits until they have received it, for a second at most.
+    /// Sends `Bye` to all peers, and waits up to a second for the connections to close.
     pub async fn stop(self) {
         self.accepting.borrow_mut().clear();
         self.end_all();
@@ -264,7 +269,7 @@ impl Peers {
     fn end_all(&self) {
         self.shared.is_stopping.set(true);
         self.shared.strangers.borrow_mut().clear();
-        // The reception may hold this value, so it is dropped here.
+        // The reception may hold a reference to `Peers`, so drop it to break the cycle.
         self.shared.reception.borrow_mut().take();
         for peer in self.shared.peers.borrow().values() {
             peer.end(Bye::Stopping);
@@ -277,7 +282,7 @@ impl Peers {
 }
 
 impl Drop for Peers {
-    /// Tasks hold references to what started them, so they must be ended explicitly.
+    /// Stops the tasks explicitly, because they hold references to the shared state.
     fn drop(&mut self) {
         self.end_all();
     }
@@ -305,7 +310,7 @@ fn warn_of_plain(peer: &Peer) {
     }
 }
 
-/// One timer serves all connections.
+/// Periodically pings connections and closes idle ones. One timer serves all connections.
 async fn beat(shared: Rc<Shared>) {
     loop {
         Timer::after(shared.limits.beat).await;
@@ -319,9 +324,9 @@ fn look_after(peer: &Peer) {
         for connection in lane.connections() {
             let idle = connection.beat();
             let is_kept = peer.keeps(purpose) && lane.sends_on(connection.number);
-            // A pong tests the link as well as a ping. Only voters need their own round trips.
+            // A pong tests the link as well as a ping does. Only voters need to measure round trips themselves.
             let is_tested = connection.was_pinged.take() && !is_kept && !connection.is_dialled;
-            // Only the side that made the connection knows whether it would make it again.
+            // Only the dialling side closes an idle connection, because only it knows whether it would redial.
             if idle >= IDLE_BEATS && connection.is_dialled && !is_kept {
                 connection.end(Bye::Idle);
             } else if purpose == Purpose::Urgent && !is_tested {

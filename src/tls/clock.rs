@@ -1,8 +1,8 @@
 //! The time at which certificates are checked, on a board whose clock may be wrong.
 //!
-//! Boards have no clock battery. After a power cut the clock shows 1970, or the time at which the board was last switched off,
-//! until a time server answers; and that server may need the very store that waits for its peers. So, for certificates that a CA
-//! signed:
+//! Boards have no clock battery. After a power cut the clock shows 1970, or the time of the last shutdown, until a time
+//! server responds. That time server may itself depend on the store, which is waiting for its peers. So CA-signed
+//! certificates are checked at this time:
 //!
 //! ```text
 //! now = the latest of   the wall clock
@@ -10,28 +10,28 @@
 //!                       notBefore of the certificates shown   (their CA says that it is not earlier)
 //! ```
 //!
-//! This is safe enough: signature, name and key are checked as usual, and only "not yet valid" is never a reason to refuse. That
-//! date gives no protection against a holder of the key, since the CA itself has issued the certificate. "No longer valid" is
-//! checked with the best time that the board knows: while its clock is behind, it accepts an expired certificate, as any machine
-//! with such a clock would. A member that must be kept out permanently is removed from the cluster, and that needs no clock.
+//! This is safe enough. Signature, name and key are checked as usual, and only "not yet valid" is ignored. That check
+//! does not protect against the key's holder anyway, since the CA has already issued the certificate. Expiry is checked
+//! against the best time that the board knows. Like any machine, a board whose clock is behind accepts an expired
+//! certificate. To lock a member out permanently, remove it from the cluster, which needs no clock.
 //!
-//! A clock that is ahead makes valid certificates look expired. The board cannot detect that, so it does not guess: existing
-//! connections go on, and new ones are refused with both times in the message.
+//! A clock that is ahead makes valid certificates look expired, and the board cannot detect that. Existing connections
+//! continue, and new connections are rejected with an error that shows both times.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::{pki_types::UnixTime, time_provider::TimeProvider};
 
-/// 2026-11-01, before this release was built. Raised with each release. It is written here, and not taken from the compiler, so
-/// that the same source gives the same binary.
+/// 2026-11-01, a date before this release was built. Raise it with each release. It is a constant rather than the build
+/// time, so that builds are reproducible.
 const RELEASED: Duration = Duration::from_secs(1_793_491_200);
 
-/// Reads the system's clock, or a test's. See the module.
+/// The time source for certificate checks: the system clock, or a fake clock in tests.
 #[derive(Clone, Copy, derive_more::Debug)]
 #[debug("Clock({:?})", self.wall())]
 pub struct Clock(pub fn() -> SystemTime);
 
-/// For certificates without an end, which are valid at any time.
+/// A fixed clock for certificates that never expire.
 pub const NO_CLOCK: Clock = Clock(|| SystemTime::UNIX_EPOCH);
 
 impl Clock {
@@ -39,7 +39,7 @@ impl Clock {
         (self.0)().duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 
-    /// The wall clock's time, if it can be right.
+    /// Returns the wall clock time, or `None` if it is before the release date and therefore wrong.
     pub fn plausible(self) -> Option<Duration> {
         Some(self.wall()).filter(|now| *now >= RELEASED)
     }

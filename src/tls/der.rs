@@ -1,4 +1,5 @@
-//! The little of certificates and keys that is read here: see `validity` for the drawing of a certificate.
+//! A minimal DER parser for the few certificate and key fields that Solder reads. `validity` shows the structure of a
+//! certificate.
 
 use rustls::{pki_types::CertificateDer, server::ParsedCertificate};
 
@@ -13,7 +14,7 @@ const OBJECT: u8 = 0x06;
 const SET: u8 = 0x31;
 const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa3;
-/// Of an authority key identifier.
+/// The tag of `keyIdentifier` in an authority key identifier.
 const KEY_ID: u8 = 0x80;
 
 /// id-at-commonName, 2.5.4.3.
@@ -23,7 +24,7 @@ const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
 const SUBJECT_KEY_ID: [u8; 3] = [0x55, 29, 14];
 const AUTHORITY_KEY_ID: [u8; 3] = [0x55, 29, 35];
 
-/// The bytes that are still to be read.
+/// A cursor over DER: the bytes that remain to be read.
 pub(super) struct Der<'a>(pub(super) &'a [u8]);
 
 impl<'a> Der<'a> {
@@ -46,7 +47,7 @@ impl<'a> Der<'a> {
     }
 }
 
-/// The validity of a certificate, and what follows: the subject, its key and the rest.
+/// Returns a certificate's validity field, and the fields after it, starting with the subject and its key.
 pub(super) fn before_subject(der: &[u8]) -> Option<(Der<'_>, Der<'_>)> {
     let certificate = Der(der).take(SEQUENCE)?;
     let mut fields = Der(Der(certificate).take(SEQUENCE)?);
@@ -69,7 +70,7 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// `None`: it has no common name. If it has several, the last one counts, as in Go.
+    /// Returns `None` if there is no common name. If there are several, the last one is used, as in Go.
     pub fn of(der: &[u8]) -> Option<Subject> {
         let (_, mut fields) = before_subject(der)?;
         let mut names = Der(fields.take(SEQUENCE)?);
@@ -116,7 +117,7 @@ pub fn authority_key_id(der: &[u8]) -> Option<&[u8]> {
     Der(extension(der, AUTHORITY_KEY_ID)?.take(SEQUENCE)?).take(KEY_ID)
 }
 
-/// The key inside a SubjectPublicKeyInfo, as `ring` has it.
+/// Returns the raw key inside a SubjectPublicKeyInfo, in the form that `ring` uses.
 pub fn public_key(der: &[u8]) -> Option<&[u8]> {
     let mut fields = Der(Der(der).take(SEQUENCE)?);
     fields.take(SEQUENCE)?;

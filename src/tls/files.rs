@@ -1,7 +1,7 @@
-//! Certificate and key files, and whatever is made of them. They are read again when they change. If a changed file cannot be
-//! used, the old value stays, with one warning.
+//! Loads certificate and key files, and reloads them when they change. If a changed file is unusable, Solder logs one
+//! warning and keeps the old value.
 //!
-//! Everything here reads files, so it is called on threads that may wait for a slow card.
+//! These functions block on file I/O, so call them only on threads that can wait for a slow SD card.
 
 use std::{
     fs::{self, Metadata},
@@ -18,16 +18,16 @@ use rustls::pki_types::{
 use super::{Clock, Validity};
 use crate::input;
 
-/// Certificates and keys have a few KB. Anything larger is another file.
+/// Certificates and keys take a few KB, so a larger file must be the wrong file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Warnings about a certificate's end: 30 days, 7 days and one day before, and after it.
+/// When to warn about expiry: 30 days, 7 days and one day before, and once the certificate has expired.
 const WARN_BEFORE_S: [u64; 4] = [30 * 86_400, 7 * 86_400, 86_400, 0];
 
-/// The earliest end of a certificate in seconds since 1970, and the file of that certificate.
+/// The earliest certificate expiry in seconds since 1970, and the file that holds that certificate.
 pub type Ends = Option<(u64, PathBuf)>;
 
-/// Tells whether a file was changed, or another put in its place.
+/// File metadata that shows whether a file was modified or replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Stamp {
     modified: Option<SystemTime>,
@@ -37,7 +37,7 @@ struct Stamp {
 
 type Load<T> = Box<dyn Fn() -> Result<(T, Ends), String> + Send>;
 
-/// A value that is made of files.
+/// A value that is built from files, and rebuilt when they change.
 pub struct Watched<T> {
     /// What the files are, for the log, such as "certificates of peers".
     what: &'static str,
@@ -53,7 +53,7 @@ pub struct Watched<T> {
 }
 
 impl<T: Clone> Watched<T> {
-    /// Errors: one line that names the file and what is wrong with it.
+    /// Builds the initial value. The error is one line that names the file and the problem.
     pub fn load(
         what: &'static str,
         paths: Vec<PathBuf>,
@@ -70,7 +70,7 @@ impl<T: Clone> Watched<T> {
 
     /// The value from the current files, or from the last ones that could be used.
     pub fn current(&mut self) -> T {
-        // Stamps come first, so that a change while the files are read is noticed next time.
+        // Read the metadata first, so that a change during the reload is noticed next time.
         let stamps = stamps(&self.paths);
         if stamps != self.stamps {
             self.stamps = stamps;
@@ -91,7 +91,7 @@ impl<T: Clone> Watched<T> {
         }
     }
 
-    /// Warns once at each step. A clock that cannot be right causes no warnings.
+    /// Warns about expiry once for each step of `WARN_BEFORE_S`. Does nothing while the clock is implausible.
     pub fn warn_of_the_end(&mut self) {
         let (Some(now), Some((end_s, file))) = (self.clock.plausible(), &self.ends) else { return };
         let left_s = end_s.saturating_sub(now.as_secs());
@@ -120,7 +120,7 @@ fn stamps(paths: &[PathBuf]) -> Vec<Option<Stamp>> {
     paths.iter().map(|path| fs::metadata(path).ok().map(stamp)).collect()
 }
 
-/// A private or public key in a PEM file, DER, and its kind.
+/// Reads the first private or public key in a PEM file, and returns its kind and DER.
 pub fn signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), String> {
     use SectionKind::{EcPrivateKey, PrivateKey, PublicKey, RsaPrivateKey};
     let text = read(path)?;
@@ -133,7 +133,7 @@ pub fn signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), String> {
     Err(format!("{} has no key in PEM", path.display()))
 }
 
-/// The ends of these certificates of a file.
+/// Returns the expiry time of each certificate, paired with `path`.
 pub fn ends(
     path: &Path,
     certificates: &[CertificateDer<'_>],
@@ -181,12 +181,12 @@ pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
         .map_err(|error| format!("no private key can be read from {shown}: {error}"))
 }
 
-/// The first byte of a sequence in DER, which no text begins with.
+/// Whether the bytes start with a long DER sequence. No text starts that way.
 fn is_der(bytes: &[u8]) -> bool {
     bytes.first() == Some(&0x30) && bytes.get(1).is_some_and(|length| *length >= 0x80)
 }
 
-/// PKCS#12: a sequence that begins with the number 3.
+/// Whether the bytes are PKCS#12, which is a sequence that starts with the integer 3.
 fn is_pfx(bytes: &[u8]) -> bool {
     let length_bytes = bytes.get(1).map_or(0, |first| usize::from(first & 0x7f));
     is_der(bytes) && bytes.get(2 + length_bytes..).is_some_and(|inner| inner.starts_with(&[2, 1, 3]))
@@ -278,7 +278,7 @@ mod tests {
         assert_eq!(watched.warned, 0, "the new file ends later");
     }
 
-    /// As other systems save them.
+    /// Covers the formats in which other systems save them.
     #[test]
     fn certificates_and_keys_in_other_forms() {
         let dir = TempDir::new().expect("room");

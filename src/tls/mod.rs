@@ -1,4 +1,4 @@
-//! What all uses of TLS share: certificate files, the time at which certificates are checked, and which servers are trusted.
+//! Shared TLS code: certificate files, the time at which certificates are checked, and which servers are trusted.
 //!
 //! ```text
 //!   peer   (between members)        --.
@@ -6,7 +6,7 @@
 //!   client (the commands)           --'
 //! ```
 //!
-//! Not here: sockets, and which member or client a certificate stands for.
+//! This module opens no sockets, and does not map certificates to members or clients.
 
 mod clock;
 mod der;

@@ -1,4 +1,5 @@
-//! What a listener for clients shows, and which clients' certificates are accepted.
+//! Server-side TLS configuration: the certificate that a listener presents, and the client certificates that it
+//! accepts.
 
 use std::sync::Arc;
 
@@ -16,9 +17,9 @@ use rustls::{
 
 use super::{ANY_VERSION, Clock, ONLY_TLS13, Servers, roots};
 
-/// See the module.
+/// The TLS settings of a listener for clients.
 pub struct Listening {
-    /// The server's certificate, then those between it and its CA.
+    /// The server's certificate, followed by any intermediates.
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
     /// The CAs whose client certificates are accepted.
@@ -34,14 +35,14 @@ pub struct Policy {
 }
 
 impl Listening {
-    /// Errors: why the parts do not fit each other.
+    /// Builds the rustls configuration. Fails if a certificate or the key is unusable, or if they do not match.
     pub fn config(self, clock: Clock) -> Result<Arc<ServerConfig>, String> {
         let Policy { requires_certificate, requires_tls13 } = self.policy;
         let has_authorities = !self.client_authorities.is_empty();
         let clients = || Clients::new(roots(self.client_authorities)?, !requires_certificate);
         let clients = has_authorities.then(clients).transpose();
         let versions = if requires_tls13 { ONLY_TLS13 } else { ANY_VERSION };
-        // The first that the client knows, too: browsers and curl know both, gRPC's clients only the second.
+        // ALPN picks the first protocol that the client supports. Browsers and curl support both, gRPC clients only h2.
         let protocols: &[&[u8]] = if cfg!(feature = "grpc") { &[b"http/1.1", b"h2"] } else { &[b"http/1.1"] };
         let config =
             clients.and_then(|it| server_config(self.chain, self.key, it, protocols, versions, clock));
@@ -49,7 +50,8 @@ impl Listening {
     }
 }
 
-/// A server that shows its own certificate. The first of its `protocols` is chosen that the client knows. `clients`: checks those of clients; `None`: they need none.
+/// Builds a server configuration. ALPN picks the first of `protocols` that the client supports. `clients` verifies
+/// client certificates. If it is `None`, clients need no certificate.
 pub fn server_config(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -65,14 +67,14 @@ pub fn server_config(
         None => config.with_no_client_auth(),
     };
     let mut config = config.with_single_cert(chain, key)?;
-    // Sessions that can be resumed take memory for clients that may never come back.
+    // Disable resumption, which would hold memory for clients that may never return.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     Ok(config)
 }
 
-/// Checks the certificates of clients against roots, at a lenient time.
+/// Verifies client certificates against a set of roots. Accepts certificates that are not yet valid (see `clock`).
 #[derive(Debug)]
 pub struct Clients(Arc<dyn ClientCertVerifier>);
 

@@ -1,4 +1,4 @@
-//! The CAs that this system trusts, in the files of the distributions.
+//! Loads the operating system's trusted CAs from the distribution's bundle.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::certificates;
 
-/// Of Debian, Alpine and Arch; of Fedora; of openSUSE; of others.
+/// The bundles of Debian, Alpine and Arch; Fedora; openSUSE; and other systems.
 const FILES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -14,7 +14,7 @@ const FILES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Errors: why there are none, and what to do.
+/// Reads the first bundle that exists. The error says why there are no CAs and what to do.
 pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, String> {
     let file = FILES.iter().map(Path::new).find(|file| file.exists());
     certificates(file.ok_or("this system has no CA certificates: install the package ca-certificates")?)

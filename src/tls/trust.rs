@@ -1,8 +1,8 @@
-//! Decides which servers a client trusts. The commands and joining boards have no other roots than those named here, not even the
-//! system's. Only a broker for MQTT, which may be anywhere, is trusted by the system's CAs.
+//! Decides which servers a client trusts. The CLI and joining boards trust only the roots that they are given, not the
+//! system's. The system's CAs are used only for an MQTT broker, which may be anywhere.
 //!
-//! webpki checks signatures, names and uses. The time is decided by `clock`: a certificate is never refused because it is not
-//! valid *yet*.
+//! webpki checks signatures, names and key usage. `clock` chooses the time, so a certificate is never rejected for not
+//! being valid *yet*.
 
 use std::{sync::Arc, time::SystemTime};
 
@@ -34,10 +34,10 @@ pub struct Servers {
 enum Accepted {
     /// Any server.
     Any,
-    /// One whose certificate is for its host, at a lenient time; or one that shows a certificate with one of these SHA-256 as its own,
-    /// without a look at names and times.
+    /// A server with a CA-signed certificate for its host, even if it is not yet valid. Also a server whose own
+    /// certificate has one of these SHA-256 hashes, regardless of names and dates.
     Signed(Arc<WebPkiServerVerifier>, Vec<[u8; 32]>),
-    /// One that shows the certificate with this SHA-256, as its own or as that of its CA. No clock is asked.
+    /// A server whose own certificate or CA certificate has this SHA-256. The wall clock is not used.
     Of([u8; 32]),
     /// See `Trust::Known`.
     Keys(Vec<[u8; 32]>),
@@ -62,13 +62,13 @@ impl Servers {
 
     fn listed(listed: &[CertificateDer<'static>]) -> Result<Servers, Error> {
         let mut roots = RootCertStore::empty();
-        // One unusual CA among a system's 150 must not cost the others.
+        // Skip unparsable CAs, so that one unusual CA among a system's 150 does not disable the others.
         roots.add_parsable_certificates(listed.iter().cloned());
         Servers::signed(Arc::new(roots), listed.iter().map(|der| sha256(der)).collect())
     }
 
-    /// The configuration for connections to such servers. Sessions are not resumed: a resumed one would accept a server because it was
-    /// accepted before. Errors: the certificate and the key do not fit each other.
+    /// Builds the client configuration. Resumption is disabled, because a resumed session skips verification. Fails if
+    /// the client's certificate and key do not match.
     pub fn config(
         self,
         own: Option<ClientCertificate>,
@@ -128,7 +128,8 @@ impl ServerCertVerifier for Servers {
         let ca = pinned.ok_or(CertificateError::UnknownIssuer)?;
         let servers = Servers::new(roots([ca.clone().into_owned()])?)?;
         let board = ServerName::try_from(BOARD).expect("it is a name");
-        // A CA that signs for others, too, must have signed for this very host.
+        // Without the shared board name, the CA may sign for other servers too, so the certificate must match this
+        // host.
         servers
             .verify_server_cert(end, others, &board, ocsp, now)
             .or_else(|_| servers.verify_server_cert(end, others, name, ocsp, now))
@@ -165,26 +166,28 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     hash
 }
 
-/// The name in the certificates that boards make for their clients, besides their own names. So a client that trusts the
-/// cluster's CA reaches any board, whatever its address is now.
+/// A name that every board's HTTPS certificate has in addition to the board's own names. It lets a client that trusts
+/// the cluster's CA verify any board, whatever its current address.
 pub const BOARD: &str = "board.solder.internal";
 
 /// Which servers a client accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// Any server, the wrong one, too.
+    /// Any server, without authentication.
     Any,
-    /// Those whose certificate is for their host, and was signed by one of these.
+    /// Servers whose certificate matches their host and was signed by one of these CAs.
     Authorities(Vec<CertificateDer<'static>>),
-    /// The same, and those that show one of these as their own: brokers often have a certificate that nothing else has signed.
+    /// Like `Authorities`, but also accepts a server that presents one of these certificates as its own. MQTT brokers
+    /// often use self-signed certificates.
     Listed(Vec<CertificateDer<'static>>),
-    /// Those whose certificate was signed by the one with this SHA-256, which they send along. No clock is asked.
+    /// Servers whose certificate was signed by the CA with this SHA-256. The server must include the CA certificate in
+    /// its chain. The wall clock is not used.
     Pinned([u8; 32]),
-    /// Those that show a certificate for one of these public keys, given by their SHA-256. Neither a CA nor a clock is asked.
+    /// Servers whose public key has one of these SHA-256 hashes. Neither the issuer nor the dates are checked.
     Known(Vec<[u8; 32]>),
 }
 
-/// A client's own certificate with those between it and its CA, and the key.
+/// A client's certificate followed by any intermediates, and its private key.
 pub type ClientCertificate = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 impl Trust {
@@ -213,7 +216,7 @@ impl Trust {
     }
 }
 
-/// Only these certificates as roots.
+/// Builds a root store that contains only these certificates.
 pub fn roots(
     authorities: impl IntoIterator<Item = CertificateDer<'static>>,
 ) -> Result<Arc<RootCertStore>, Error> {
@@ -222,5 +225,5 @@ pub fn roots(
     Ok(Arc::new(roots))
 }
 
-/// The error of a server that is none of `Trust::Known`.
+/// The error for a server whose key is not in `Trust::Known`.
 pub const UNKNOWN_BOARD: &str = "its key is that of no board that this login knows";

@@ -1,4 +1,4 @@
-//! Reads the validity of a certificate: the only part that is needed here and that webpki does not expose.
+//! Reads the validity period of a certificate, which webpki does not expose.
 //!
 //! ```text
 //! Certificate ::= SEQUENCE { tbsCertificate, signatureAlgorithm, signature }        (RFC 5280, 4.1)
@@ -7,14 +7,14 @@
 //! time ::= UTCTime "YYMMDDHHMMSSZ" | GeneralizedTime "YYYYMMDDHHMMSSZ"
 //! ```
 //!
-//! Nothing else is read, and nothing is trusted because of it: the callers check the certificate as well.
+//! Parsing verifies nothing. Callers must verify the certificate separately.
 
 use super::der::{Der, before_subject};
 
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 
-/// In seconds since 1970. Earlier times count as 0.
+/// A certificate's validity period, in seconds since 1970. Earlier times count as 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
     pub not_before_s: u64,
@@ -22,7 +22,7 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// `None`: this is no certificate according to RFC 5280.
+    /// Returns `None` if the bytes are not an RFC 5280 certificate.
     pub fn of(der: &[u8]) -> Option<Validity> {
         let (mut validity, _) = before_subject(der)?;
         Some(Validity { not_before_s: validity.time()?, not_after_s: validity.time()? })

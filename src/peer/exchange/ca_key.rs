@@ -1,16 +1,17 @@
-//! A voter asks another for the cluster's CA key, so that the loss of a minority of the voters never ends joining.
+//! Transfers the cluster's CA key between voters, so that boards can still join after a minority of voters is lost.
 //!
 //! ```text
-//!   asker   | greeting: purpose ca_key, as a member |
-//!   asked   | greeting, or a refusal | frame: CaKey | the same for https, if there is such a CA |        both close
+//!   client  | greeting: purpose ca_key, as a member |
+//!   server  | greeting, or a refusal | frame: CaKey | frame: CaKey for HTTPS, if that CA exists |     both close
 //! ```
 //!
-//! Builds that do not know the second key close after the first.
+//! Older versions close the connection after the first key.
 //!
-//! The key is sent only to a member that has shown the very key that the member table has for it, and that votes according to
-//! that table, or is about to. The leader alone marks members that are about to vote, in its own table, one or two at a time. So
-//! no other learner gets the key, no guest, and no member over plain TCP. The answer is not trusted until it was checked against
-//! ca.crt (`BoardTls::keep_ca_key`).
+//! The requester must present the key that the member table lists for it, and must be a voter or about to become one.
+//! Only the leader marks members as about to be promoted, in its own table, one or two at a time. So other learners,
+//! guests and members on plain TCP never get the key.
+//!
+//! The requester verifies the received key against `ca.crt` (`BoardTls::keep_ca_key`).
 
 use std::{io, path::PathBuf, rc::Rc};
 
@@ -24,10 +25,10 @@ use crate::peer::{
 
 use super::voters;
 
-/// The CA key, and that for https if that has a CA of its own.
+/// The CA key, and the HTTPS CA key if HTTPS has a separate CA.
 pub(in crate::peer) type Keys = (Bytes, Option<Bytes>);
 
-/// Asks one voter after the other, or only this one. Errors: one line for each URL that was tried.
+/// Requests the keys from each voter in turn, or just from `only`. The error lists the failure of each URL.
 pub(in crate::peer) async fn ask(shared: Rc<Shared>, only: Option<NodeId>) -> Result<Keys, String> {
     let ask_on = async |stream: &mut Stream| {
         let Frame::CaKey(CaKey(key)) = read_frame(stream, CA_BYTES_MAX).await? else {
@@ -42,7 +43,7 @@ pub(in crate::peer) async fn ask(shared: Rc<Shared>, only: Option<NodeId>) -> Re
     voters::ask(&shared, only, "the CA key", Purpose::CaKey, ask_on).await
 }
 
-/// Answers a voter. The caller must limit the time.
+/// Serves a request for the keys. The caller must apply a timeout.
 pub(in crate::peer) async fn answer(shared: &Shared, stream: Stream, theirs: &Greeting) {
     let verdict = shared.judge_member(theirs, &stream, true);
     let keys = if verdict.is_none() { keys(shared.board()).await } else { None };

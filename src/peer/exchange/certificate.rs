@@ -1,13 +1,13 @@
-//! A member asks a voter for a certificate: for its new key, or for its listener for clients. Members need this if they do not hold
-//! the CA key; learners never do.
+//! Requests a certificate from a voter, either for a renewed member key or for the HTTPS listener. Members that do not
+//! hold the CA key need this, which includes all learners.
 //!
 //! ```text
-//!   asker   | greeting: purpose certificate, as a member |          | frame: Certify, or CertifyListener |
-//!   asked   | greeting, or a refusal                     |          | frame: Certificate |       both close
+//!   client  | greeting: purpose certificate, as a member |          | frame: Certify, or CertifyListener |
+//!   server  | greeting, or a refusal                     |          | frame: Certificate |       both close
 //! ```
 //!
-//! Only a member that has shown the very key that the member table has for it gets an answer, and the certificate is for that
-//! member and no other. It admits no board: the table holds the old key until the log replaces it.
+//! The requester must present the key that the member table lists for it, and the certificate is issued for that member
+//! only. The certificate alone admits no board: the table keeps the old key until a Raft entry replaces it.
 
 use std::{io, path::PathBuf, rc::Rc};
 
@@ -33,7 +33,7 @@ pub(in crate::peer) async fn ask(shared: Rc<Shared>, request: Frame) -> Result<B
     voters::ask(&shared, None, "a certificate", Purpose::Certificate, ask_on).await
 }
 
-/// Answers a member. The caller must limit the time.
+/// Serves a certificate request. The caller must apply a timeout.
 pub(in crate::peer) async fn answer(shared: &Shared, mut stream: Stream, theirs: &Greeting) {
     let has_ca = match shared.judge_member(theirs, &stream, true) {
         None => has_ca(shared.board()).await,
@@ -77,7 +77,7 @@ async fn has_ca(folder: Option<PathBuf>) -> bool {
     board.is_ok_and(|board| board.is_some_and(|board| board.has_ca_key()))
 }
 
-/// Signs in another thread, as that takes a small board its time.
+/// Signs on another thread, because signing is slow on a small board.
 async fn made(folder: Option<PathBuf>, asked: Frame, member: NodeId) -> Result<Bytes, String> {
     let folder = folder.ok_or("this board has no keys")?;
     let made = smol::unblock(move || {

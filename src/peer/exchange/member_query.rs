@@ -1,12 +1,12 @@
-//! Asks a board for the list of members. A board can do so before it is a member itself.
+//! Requests the member list from a board. The requester does not have to be a member.
 //!
 //! ```text
-//!   asker   | greeting: purpose ask; cluster, from, to are 0 |
-//!   asked   | greeting | frame: MemberList |                       both close
+//!   client  | greeting: purpose ask; cluster, from, to are 0 |
+//!   server  | greeting | frame: MemberList |                       both close
 //! ```
 //!
-//! The asker needs no cluster and no id, only what every connection needs: with TLS, a certificate that the asked board trusts.
-//! The answer is what the asked board knows. That may be old, or nothing if that board is about to join itself.
+//! The client needs no cluster or member ID. With TLS it needs a certificate that the server trusts, like any
+//! connection. The response is the server's local view, which may be stale, or empty if the server is still joining.
 
 use std::{
     io,
@@ -28,26 +28,26 @@ use crate::peer::{
     tls::{Handshaker, Stream, Tls, handshake, stream},
 };
 
-/// Asks boards for the list of members. Usually short-lived; costs a thread where peers use TLS.
+/// A client that requests member lists. It owns a thread if peers use TLS, and is usually short-lived.
 pub struct Asker {
     tls: Option<Handshaker>,
     lookups: Arc<Semaphore>,
 }
 
 impl Asker {
-    /// Errors: one line that names the certificate's file and what is wrong with it.
+    /// The error is one line that names the certificate file and the problem.
     pub fn new(tls: Option<Tls>, wall_clock: fn() -> SystemTime) -> Result<Asker, String> {
         let tls = tls.map(|tls| Handshaker::start(tls, Clock(wall_clock))).transpose()?;
         Ok(Asker { tls, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) })
     }
 
-    /// Asks one board, at its URLs in turn until one answers, each within `timeout` once its name was looked up. Errors: one line for
-    /// each URL.
+    /// Tries a board's URLs in turn until one responds. `timeout` applies to each URL and excludes name resolution. The
+    /// error lists the failure of each URL.
     pub async fn ask(&self, urls: &[Url], timeout: Duration) -> Result<MemberList, String> {
         self.probe(urls, timeout).await.map(|(_, members)| members)
     }
 
-    /// Like `ask`, but also returns the board's greeting. It tells where the board's log ends, and whether it has a leader.
+    /// Like `ask`, but also returns the board's greeting, which has its last log entry and whether it has a leader.
     pub async fn probe(&self, urls: &[Url], timeout: Duration) -> Result<(Greeting, MemberList), String> {
         let mut troubles = Vec::new();
         for url in urls {
@@ -61,7 +61,7 @@ impl Asker {
         Err(troubles.join("; "))
     }
 
-    /// The addresses of a URL's host. Errors: one line.
+    /// Resolves the URL's host. The error is one line.
     pub async fn look_up(&self, url: &Url) -> Result<Vec<SocketAddr>, String> {
         dial::look_up(&self.lookups, url).await.map_err(|error| dial::explain(url, &error))
     }
@@ -84,7 +84,7 @@ impl Asker {
     }
 }
 
-/// Answers an asker, which may read as slowly as it likes: the caller must limit the time.
+/// Serves a request for the member list. The client may read arbitrarily slowly, so the caller must apply a timeout.
 pub(in crate::peer) async fn answer(shared: &Shared, stream: Stream, theirs: &Greeting) {
     let verdict = if shared.is_certified(&stream) {
         greeting_check::of_asking(&shared.greeting(theirs.from, Purpose::Ask, None), theirs)

@@ -1,4 +1,4 @@
-//! Short connections for one question and its answer: the members, the CA key, a certificate, joining.
+//! Short-lived connections for a single request: the member list, the CA key, a certificate, or joining.
 
 pub(super) mod ca_key;
 pub(super) mod certificate;

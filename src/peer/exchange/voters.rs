@@ -1,4 +1,4 @@
-//! Asks the voters the same question, one after the other, until one answers it.
+//! Sends a request to each voter in turn until one succeeds.
 
 use std::{io, rc::Rc};
 
@@ -12,9 +12,8 @@ use crate::peer::{
     tls::Stream,
 };
 
-/// Errors: one line for each URL that was tried. `only`: asks just this voter. `what`: names the question's subject in errors.
-/// `ask_on`: asks on a new connection. Its time is
-/// limited.
+/// Connects to each voter, or just to `only`, and runs `ask_on` with a timeout until it succeeds. The error lists the
+/// failure of each URL. `what` names the requested item in error messages.
 pub(in crate::peer) async fn ask<T>(
     shared: &Rc<Shared>,
     only: Option<NodeId>,

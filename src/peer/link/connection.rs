@@ -19,14 +19,14 @@ pub(in crate::peer) struct Greetings {
     pub(in crate::peer) theirs: Greeting,
 }
 
-/// See the module.
+/// A handle to a running session. Other tasks use it to wake the writer, queue pings and close the connection.
 #[derive(Debug, Default)]
 pub(in crate::peer) struct Connection {
     pub(in crate::peer) number: u64,
     pub(in crate::peer) is_dialled: bool,
-    /// The certificates that the other side has shown.
+    /// The keys that the other side presented in the TLS handshake.
     pub(in crate::peer) shown: Option<Shown>,
-    /// The start of the other side's process.
+    /// Identifies the current run of the other side's process.
     pub(in crate::peer) start: Start,
     /// The longest payload that the other side accepts.
     pub(in crate::peer) frame_bytes_max: u32,
@@ -71,7 +71,7 @@ impl Connection {
         }
     }
 
-    /// Ends the connection and tells the other side why. The first reason counts.
+    /// Closes the connection and sends the reason to the other side. Only the first call has an effect.
     pub(in crate::peer) fn end(&self, why: Bye) {
         if self.bye.get().is_none() {
             self.bye.set(Some(why));
@@ -84,13 +84,13 @@ impl Connection {
         self.bye.get()
     }
 
-    /// Queues a ping, which is sent when there is room. A newer one replaces one that still waits.
+    /// Queues a ping for the next write. It replaces any ping that is still queued.
     pub(in crate::peer) fn ask(&self, number: u64) {
         self.ping.set(Some(number));
         self.work.raise();
     }
 
-    /// Measures the round trip. Each ping has its own number, so that a late answer is not taken for a quick one.
+    /// Measures the round trip. Each ping has its own number, so that a late pong is not mistaken for a fast one.
     pub(in crate::peer) fn ping(&self) {
         self.pings.set(self.pings.get() + 1);
         self.ask(self.pings.get());
@@ -108,7 +108,7 @@ impl Connection {
         Some(number)
     }
 
-    /// Returns how long the answer took, if it belongs to the latest ping.
+    /// Handles a pong. Returns the round-trip time if the pong matches the latest ping.
     pub(in crate::peer) fn answered(&self, number: u64) -> Option<Duration> {
         let (asked, at) = self.asked.get()?;
         (asked == number).then(|| {
@@ -117,13 +117,14 @@ impl Connection {
         })
     }
 
-    /// Tells whether the other side must be sent this. Earlier builds, which count no starts, could not read it.
+    /// Whether a `Reminder` must be sent because these flags changed, and records them as sent. Always false for older
+    /// versions that report no `Start`, because they cannot decode that frame.
     pub(super) fn is_news(&self, memory: &Memory) -> bool {
         let news = (memory.is_of_two, memory.is_old);
         self.start != Start::NONE && self.told.replace(news) != news
     }
 
-    /// Returns for how many beats there was no message.
+    /// Counts a timer tick, and returns the number of consecutive ticks without a message.
     pub(in crate::peer) fn beat(&self) -> u32 {
         let idle = if self.has_moved.take() { 0 } else { self.idle_beats.get() + 1 };
         self.idle_beats.set(idle);

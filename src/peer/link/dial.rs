@@ -1,11 +1,11 @@
 //! Connects to peers: one task for each lane of each peer that has an address.
 //!
 //! ```text
-//!   until wanted --> attempt --> session --> (lasted long enough: the backoff starts anew) --.
-//!        ^                '-- failed: the queue drops its data --> pause ---------------------'
+//!   until needed --> attempt --> session --> (lasted long enough: reset the backoff) --.
+//!        ^                '-- failed: the queue drops its data --> backoff ------------'
 //! ```
 //!
-//! A pause or a look-up ends early when the peer has connected to this board, or has a new address.
+//! A backoff or name lookup is cut short if the peer connects to this board or gets a new address.
 
 use std::{
     borrow::Cow,
@@ -43,11 +43,11 @@ pub(in crate::peer) enum Trouble {
     #[from]
     Link(io::Error),
     Late,
-    /// The peer learns the reason from its own attempts.
+    /// The peer's data directory has changed. The peer learns this from its own connection attempts.
     Wiped,
-    /// The board there has not shown the member's key, so nothing that it says, not even a refusal, counts as that member's word.
+    /// The other board did not present the member's key, so nothing that it sends is trusted, not even a refusal.
     WrongKey,
-    /// The same, but another member is known by the key that was shown.
+    /// Like `WrongKey`, but the presented key belongs to this other member.
     Other(NodeId),
     /// The member was recovered, and now belongs to another cluster.
     Left,
@@ -58,7 +58,7 @@ pub(in crate::peer) enum Trouble {
 }
 
 impl Trouble {
-    /// For an attempt at this URL.
+    /// Describes a failed attempt to connect to `url`.
     pub(in crate::peer) fn explain(&self, url: &Url) -> String {
         match self {
             Trouble::Link(error) => explain(url, error),
@@ -79,7 +79,7 @@ impl Trouble {
     }
 }
 
-/// For a connection that ends without TLS's close_notify, the library's text is a web address; this replaces it.
+/// Returns the error's text. Replaces rustls's message for a missing `close_notify`, which is a link to its manual.
 pub(in crate::peer) fn words(error: &io::Error) -> Cow<'static, str> {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the connection was closed there".into(),
@@ -100,7 +100,7 @@ pub(in crate::peer) fn explain(url: &Url, error: &io::Error) -> String {
 
 /// Keeps the lane connected as long as that is needed.
 pub(in crate::peer) async fn keep(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
-    // Most pairs of boards never connect, so the memory for that is taken only when they do.
+    // Most pairs of boards never connect, so allocate the large future only when it is needed.
     until_wanted(&peer, peer.lane(purpose)).await;
     Box::pin(keep_connecting(shared, peer, purpose)).await;
 }
@@ -136,9 +136,9 @@ async fn keep_connecting(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
                 }
             }
         }
-        // Other boards lost the peer at the same moment, so the pause is randomized.
+        // Add jitter, because other boards lost the peer at the same moment.
         let time = backoff.next_pause().mul_f64(0.5 + shared.rng.borrow_mut().f64() / 2.0);
-        // The pause ends early if a new attempt makes sense.
+        // The backoff ends early if the peer connects or gets a new address.
         if within(time, lane.again.raised()).await.is_some() {
             backoff.reset();
         }
@@ -146,7 +146,7 @@ async fn keep_connecting(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     }
 }
 
-/// Runs the session in a task of its own, so that it can still say goodbye when the dialling task ends because the peer was
+/// Runs the session in its own task, so that it can still send `Bye` if the dial task is cancelled because the peer was
 /// removed.
 async fn serve(shared: &Rc<Shared>, peer: &Rc<Peer>, stream: Stream, greetings: Greetings) {
     let (done, ended) = bounded::<()>(1);
@@ -160,7 +160,7 @@ async fn serve(shared: &Rc<Shared>, peer: &Rc<Peer>, stream: Stream, greetings: 
     let _ = ended.recv().await;
 }
 
-/// Waits until a connection is needed. That changes with new messages, lost connections and changes of the member table.
+/// Waits until a connection is needed. New messages, lost connections and member table changes can cause that.
 async fn until_wanted(peer: &Peer, lane: &Lane) {
     let is_wanted = || {
         let is_kept = peer.keeps(lane.purpose);
@@ -176,7 +176,7 @@ fn url(peer: &Peer, attempt: usize) -> Option<Url> {
     urls.get(attempt % urls.len().max(1)).cloned()
 }
 
-/// Logs the same failure once, not at each attempt.
+/// Handles a failed attempt. A repeated failure is logged only once.
 fn failed(shared: &Shared, peer: &Peer, lane: &Lane, url: &Url, trouble: &Trouble, said: &mut String) {
     peer.counted.borrow_mut().dials_failed += 1;
     if !lane.is_connected() {
@@ -185,12 +185,12 @@ fn failed(shared: &Shared, peer: &Peer, lane: &Lane, url: &Url, trouble: &Troubl
     }
     let text = format!("cannot connect with member {}: {}", peer.id, trouble.explain(url));
     if let Trouble::Other(_) = trouble {
-        // A board that lost its disk has come back as another member. This address is not tried for the old member until the
-        // table changes.
+        // A board that lost its disk has rejoined as another member. Stop dialling this address for the old member
+        // until the table changes.
         log::debug!("{text}");
         peer.urls.borrow_mut().retain(|known| known != url);
     } else if matches!(trouble, Trouble::Link(error) if error.kind() == io::ErrorKind::UnexpectedEof) {
-        // A peer that closes without an answer has just started and knows no members yet, or is about to end.
+        // A peer closes silently if it has just started and knows no members yet, or if it is shutting down.
         log::debug!("{text}");
     } else if text != *said {
         log::warn!("{text}");
@@ -203,7 +203,8 @@ fn failed(shared: &Shared, peer: &Peer, lane: &Lane, url: &Url, trouble: &Troubl
     }
 }
 
-/// Connects and exchanges greetings, in limited time. Succeeds only if the peer accepts. `found`: what `look_up` has returned.
+/// Connects and exchanges greetings, with a timeout. Succeeds only if the peer accepts. `found` is the result of
+/// `look_up`.
 pub(in crate::peer) async fn connect(
     shared: &Shared,
     peer: &Peer,
@@ -242,14 +243,16 @@ async fn greet(
     match greeting_check::of_called(&mine, &theirs) {
         _ if greeting_check::is_split(&mine, &theirs) => Err(Trouble::Left),
         None if !peer.is_incarnation(theirs.incarnation) => Err(Trouble::Wiped),
-        // The peer has seen from the greeting why it does not know this board.
+        // The peer's `NotMember` is a result of its changed data directory, which it can see from this board's
+        // greeting.
         Some(Refusal::NotMember) if greeting_check::is_disowned(&theirs, &mine) => Err(Trouble::Wiped),
         None => Ok((stream, Greetings { mine, theirs })),
         Some(reason) => Err(Trouble::Refused { reason, text: reason.explain(&mine, &theirs) }),
     }
 }
 
-/// A board that was recovered without the CA key has a new CA, but still its own key. The greetings let both sides report the split.
+/// Checks whether the peer was recovered without the CA key, and so has a new CA but still its own key. Exchanging
+/// greetings lets both sides report the split.
 async fn has_new_ca(
     shared: &Shared,
     peer: &Peer,
@@ -284,7 +287,7 @@ pub(in crate::peer) async fn reach(
     Err(trouble)
 }
 
-/// The addresses of a URL's host, within `LOOKUP_MAX`.
+/// Resolves the URL's host, with a timeout of `LOOKUP_MAX`.
 pub(in crate::peer) async fn look_up(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = url.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(address, url.port)]);
@@ -294,8 +297,8 @@ pub(in crate::peer) async fn look_up(lookups: &Arc<Semaphore>, url: &Url) -> io:
     within(LOOKUP_MAX, resolve(lookups, url)).await.ok_or_else(late)?
 }
 
-/// IPv4 comes first, as when listening. The system's resolver blocks, so it runs on another thread. Few of these run at a time,
-/// and each keeps its place until the resolver returns, even if the result is no longer wanted.
+/// Calls the blocking system resolver on another thread. IPv4 addresses come first, as when binding. A semaphore limits
+/// concurrent lookups. Each lookup holds its permit until the resolver returns, even if the caller has given up.
 async fn resolve(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<Vec<SocketAddr>> {
     let place = lookups.acquire_arc().await;
     let (host, port) = (url.host.clone(), url.port);

@@ -1,4 +1,4 @@
-//! Events from peers that wait for the engine: one list, one waker, limited in bytes.
+//! The queue of events from peers to the engine.
 
 use std::{
     cell::{Cell, RefCell},
@@ -15,25 +15,26 @@ use crate::peer::protocol::Refusal;
 #[derive(Debug)]
 pub enum PeerEvent {
     Received(PeerMessage),
-    /// The peer is connected, and this is what it remembers of this board. Comes before all its messages.
+    /// The peer has connected, and reports what it remembers about this board. This event precedes all its messages.
     Greeted {
         by: NodeId,
         memory: Memory,
     },
-    /// The peer has greeted, and had no urgent connection before.
+    /// The peer now has an urgent connection, and had none before.
     Met(NodeId),
-    /// The peer's process has ended, or is about to: its side closed the last urgent connection. A failed link does not cause
-    /// this event.
+    /// The peer closed the last urgent connection, so its process has exited or is about to. A network failure does not
+    /// cause this event.
     Lost(NodeId),
-    /// A member refuses this board, or ends its connections, for a lasting reason. Sent once for each reason.
+    /// A member rejects or closes this board's connections for a permanent reason. Sent once for each reason.
     Refused {
         by: NodeId,
         reason: Refusal,
     },
-    /// A caller from this cluster knows this board's id with other data than this board has. The caller may not be a member.
+    /// A caller from this cluster knows this board's ID with a different incarnation (data directory). The caller is
+    /// not necessarily a member.
     Disowned {
         by: NodeId,
-        /// The caller knows a leader, so a majority of the members that it knows is at work.
+        /// The caller knows a leader, so its cluster has a quorum.
         is_led: bool,
     },
     /// A member now belongs to another cluster, because it was recovered. Sent at each attempt to connect to it.
@@ -45,7 +46,7 @@ pub enum PeerEvent {
     },
 }
 
-/// See the module.
+/// The events of all peers, waiting for the engine. Sessions stop reading while the size limit is reached.
 #[derive(Default)]
 pub(in crate::peer) struct Inbox {
     events: RefCell<Vec<PeerEvent>>,
@@ -68,7 +69,7 @@ impl Inbox {
         }
     }
 
-    /// Returns once there is room for one more message of any size.
+    /// Waits until the inbox is below its limit. One more message of any size may then be pushed.
     pub(in crate::peer) async fn room(&self) {
         poll_fn(|context| {
             if self.bytes.get() < self.bytes_max {
@@ -80,7 +81,7 @@ impl Inbox {
         .await;
     }
 
-    /// Takes all events, in the order in which each connection received them. `waker` is woken, once, when there are more.
+    /// Takes all events, in the order in which each connection received them. `waker` is woken once when more arrive.
     pub(in crate::peer) fn take(&self, into: &mut Vec<PeerEvent>, waker: &Waker) {
         *self.waker.borrow_mut() = Some(waker.clone());
         self.bytes.set(0);

@@ -1,4 +1,4 @@
-//! One purpose of one peer: a queue and its connections.
+//! A lane is the urgent or the bulk channel to one peer.
 
 use std::{
     cell::{Cell, RefCell},
@@ -11,18 +11,18 @@ use crate::peer::protocol::{Bye, Purpose};
 
 use super::{connection::Connection, queue::Queue};
 
-/// See the module.
+/// A send queue and the connections that can carry it. Only one connection sends at a time.
 pub(in crate::peer) struct Lane {
     pub(in crate::peer) purpose: Purpose,
     pub(in crate::peer) queue: RefCell<Queue>,
     connections: RefCell<Vec<Rc<Connection>>>,
     /// The number of the connection that the queue is sent on.
     sends_on: Cell<Option<u64>>,
-    /// This board has the smaller id, so the connection that it made itself is preferred.
+    /// This board has the smaller ID, so the connection that it dialled is preferred.
     prefers_dialled: bool,
     /// Raised when a connection may be needed.
     pub(in crate::peer) dial: Signal,
-    /// Raised when a new attempt makes sense, whatever happened before.
+    /// Raised to redial immediately, skipping the backoff.
     pub(in crate::peer) again: Signal,
 }
 
@@ -65,7 +65,8 @@ impl Lane {
 
     pub(in crate::peer) fn add(&self, connection: Rc<Connection>) {
         let twin = |other: &&Rc<Connection>| other.is_dialled == connection.is_dialled;
-        // A peer that connects anew has lost the old connection. (An impostor does the same; then the log shows it.)
+        // A peer that reconnects has lost its old connection. An impostor has the same effect, which shows up in the
+        // log.
         self.connections.borrow().iter().filter(twin).for_each(|other| other.end(Bye::Replaced));
         if !connection.is_dialled {
             self.again.raise();
@@ -75,12 +76,12 @@ impl Lane {
         self.choose();
     }
 
-    /// Returns true if it was the last one.
+    /// Removes a connection. Returns true if it was the last one.
     pub(in crate::peer) fn remove(&self, gone: &Connection) -> bool {
         self.connections.borrow_mut().retain(|connection| connection.number != gone.number);
         let was_sender = self.sends_on(gone.number);
         self.choose();
-        // An idle connection had nothing under way.
+        // An idle connection had no messages in flight.
         if was_sender && gone.bye() != Some(Bye::Idle) {
             self.queue.borrow_mut().lost();
         }
@@ -88,7 +89,7 @@ impl Lane {
         !self.is_connected()
     }
 
-    /// Chooses the connection to send on: the newest of those that the smaller id made, or else the newest.
+    /// Chooses the connection to send on: the newest that the member with the smaller ID dialled, or else the newest.
     fn choose(&self) {
         let rank = |connection: &&Rc<Connection>| {
             let is_preferred = connection.is_dialled == self.prefers_dialled;

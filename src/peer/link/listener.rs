@@ -1,4 +1,4 @@
-//! The addresses at which peers reach this board.
+//! Binds the sockets on which this board accepts peer connections.
 
 use std::{
     io,
@@ -22,7 +22,8 @@ impl PeerListener {
         PeerListener::with(url, system::listen)
     }
 
-    /// The same, but also works for an address that this board does not have yet: peers are accepted as soon as it has.
+    /// Like `bind`, but also works for an address that this board does not have yet. Peers can connect once the address
+    /// is assigned.
     pub fn bind_early(url: &Url) -> Result<PeerListener, String> {
         PeerListener::with(url, system::listen_early)
     }

@@ -10,7 +10,7 @@ pub struct PeerFigures {
     pub id: NodeId,
     /// There is an urgent connection.
     pub is_active: bool,
-    /// How long there has been one without a break.
+    /// How long an urgent connection has existed without interruption.
     pub active_for: Option<Duration>,
     pub bytes_sent: u64,
     pub bytes_received: u64,
@@ -34,13 +34,13 @@ pub struct PeerFigures {
 /// Round trips of pings on urgent connections, in etcd's buckets: 0.1 ms to 3.2768 s.
 pub type RoundTrips = Histogram<100, 16>;
 
-/// Metrics of connections that became no peer's.
+/// Metrics of incoming connections that are not attributed to a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     pub accepted: u64,
-    /// Connections without a greeting: no TLS, no trusted certificate, no greeting, or too late.
+    /// Connections that failed before a valid greeting: no TLS, an untrusted certificate, no greeting, or a timeout.
     pub strangers_failed: u64,
-    /// Connections that had to make room for others before they had greeted.
+    /// Connections that were evicted by newer ones before they sent a greeting.
     pub strangers_pushed_out: u64,
     /// Connections that were refused after their greeting.
     pub refused: u64,

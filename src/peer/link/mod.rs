@@ -1,4 +1,4 @@
-//! Lasting connections to each peer: dialling, queues, sessions, and what is counted of them.
+//! Long-lived connections to each peer: dialling, queues, sessions and metrics.
 
 mod connection;
 pub(super) mod dial;

@@ -1,15 +1,15 @@
-//! One peer: what is known of it, and which lane a message takes.
+//! The state of one peer, and the choice of lane for each message.
 //!
 //! ```text
 //!   small  ----------------------------------------> urgent
 //!   Append, small  --- unless Appends go by bulk --> urgent
 //!   Append, large  --- Appends go by bulk now -----> bulk, followed by a ping with its number
-//!                       ^--- until the pong with the number of the last of them
+//!                       ^--- until the pong for the last bulk Append arrives
 //!   Transfer  -------------------------------------> bulk
 //! ```
 //!
-//! Appends that overtake each other are rejected, and Raft then probes. So they change lanes only when the peer has received
-//! everything in the lane that they leave.
+//! Raft rejects Appends that arrive out of order and falls back to probing. So Appends return to the urgent lane only
+//! after the peer has received all Appends in the bulk lane.
 
 use std::{
     cell::{Cell, RefCell},
@@ -33,28 +33,30 @@ use crate::peer::{
 
 use super::{PeerFigures, connection::Connection, lane::Lane};
 
-/// See the module.
+/// Another member: its addresses, identity, two lanes and metrics.
 pub(in crate::peer) struct Peer {
     pub(in crate::peer) id: NodeId,
     pub(in crate::peer) urls: RefCell<Vec<Url>>,
     pub(in crate::peer) is_kept: Cell<bool>,
     pub(in crate::peer) kept_since: Cell<Instant>,
-    /// The incarnation of its data directory; 0: unknown. It never changes, since a board with a wiped disk gets another id.
+    /// The random ID of the peer's data directory, or 0 if unknown. It never changes, because a board with a wiped disk
+    /// gets a new member ID.
     pub(in crate::peer) incarnation: Cell<u64>,
-    /// What this board remembers of it, and sends it when it connects.
+    /// What this board remembers about the peer. It is sent to the peer in each greeting.
     pub(in crate::peer) memory: Cell<Memory>,
-    /// SHA-256 of its public key in the member table. Empty: it is identified by certificate files, or not at all.
+    /// SHA-256 of the peer's public key, from the member table. Empty if the peer is authenticated by certificate
+    /// files, or not at all.
     key: RefCell<Bytes>,
-    /// According to the member table.
+    /// The peer is a voter or about to become one, according to the member table.
     pub(in crate::peer) votes: Cell<bool>,
     /// The bulk connection is kept, too.
     pub(in crate::peer) fills: Cell<bool>,
-    /// This board has not seen it in any member table.
+    /// The peer has not appeared in any member table on this board.
     pub(in crate::peer) is_guest: Cell<bool>,
     lanes: [Lane; 2],
-    /// The tasks that connect to it. They end with it.
+    /// The dial tasks. They are cancelled when the peer is dropped.
     pub(in crate::peer) dialling: RefCell<Vec<Task<()>>>,
-    /// While Appends go by bulk: the number of the last of them.
+    /// The sequence number of the last Append, while Appends use the bulk lane.
     by_bulk: Cell<Option<u64>>,
     next_by_bulk: Cell<u64>,
     /// `PeerEvent::Lost` was sent, and there was no connection since.
@@ -65,7 +67,7 @@ pub(in crate::peer) struct Peer {
     pub(super) inactive_since: Cell<Instant>,
     /// Why the last attempts to connect failed, by address; see `reachability`.
     pub(super) failures: RefCell<Vec<(Url, String)>>,
-    /// What is counted of it. `figures` completes this.
+    /// The peer's counters. `figures` adds the derived values.
     pub(in crate::peer) counted: RefCell<PeerFigures>,
 }
 
@@ -109,7 +111,7 @@ impl Peer {
         }
     }
 
-    /// Takes the incarnation from a greeting. Returns false if it belongs to other data.
+    /// Checks the incarnation in a greeting, and adopts it if none is known yet. Returns false on a mismatch.
     pub(super) fn is_incarnation(&self, greeted: u64) -> bool {
         if self.incarnation.get() == 0 {
             self.incarnation.set(greeted);
@@ -117,15 +119,15 @@ impl Peer {
         self.incarnation.get() == greeted
     }
 
-    /// The peer's process has restarted. Messages of its earlier start that were not read yet no longer count, because that start
-    /// cannot be told of the outcome. So its connections end.
+    /// Closes connections from earlier runs of the peer's process. Their unread messages are discarded, because the
+    /// process that sent them can no longer learn the outcome.
     pub(in crate::peer) fn has_started(&self, start: Start) {
         let outdated = |connection: &Rc<Connection>| connection.start != start;
         self.connections().iter().filter(|it| outdated(it)).for_each(|it| it.end(Bye::Replaced));
     }
 
-    /// The peer has sent something on this connection, so it has read this board's greeting. From now on its start is known, and
-    /// later greetings need not mention earlier starts.
+    /// Records the peer's current `Start` once it has sent a frame, which shows that it has read this board's greeting.
+    /// Later greetings then need not mention its earlier starts.
     pub(super) fn knows_greeting(&self, connection: &Connection) {
         if connection.start != Start::NONE && connection.bye().is_none() {
             self.memory.set(Memory { start: connection.start, ..self.memory.get() });
@@ -138,7 +140,7 @@ impl Peer {
         self.memory.set(memory);
     }
 
-    /// Takes the key from the member table. Connections that were made with another key end.
+    /// Sets the key from the member table, and closes connections that presented a different key.
     pub(in crate::peer) fn set_key(&self, listed: Bytes) {
         if *self.key.borrow() == listed {
             return;
@@ -151,7 +153,7 @@ impl Peer {
         }
     }
 
-    /// Tells whether the shown key identifies this peer. If the table has no key, any does.
+    /// Whether the presented key identifies this peer. If the table lists no key, any key is accepted.
     pub(in crate::peer) fn is_key(&self, shown: Option<&Shown>) -> bool {
         let key = self.key.borrow();
         key.is_empty() || shown.is_some_and(|shown| shown.is(&key))
@@ -201,21 +203,21 @@ impl Peer {
         Purpose::Bulk
     }
 
-    /// Everything in the bulk lane was written: asks the peer to confirm when it has arrived.
+    /// Called when the bulk queue is drained. Sends a ping, whose pong confirms that the Appends have arrived.
     pub(super) fn bulk_written(&self, connection: &Connection) {
         if let Some(number) = self.by_bulk.get() {
             connection.ask(number);
         }
     }
 
-    /// The peer has received all Appends by bulk up to this one.
+    /// Called when the peer has received all bulk Appends up to `number`.
     pub(super) fn bulk_arrived(&self, number: u64) {
         if self.by_bulk.get() == Some(number) {
             self.by_bulk.set(None);
         }
     }
 
-    /// Appends under way in bulk are lost, and Raft will probe. So Appends may use the urgent lane again.
+    /// Called when in-flight bulk Appends are lost. Raft will probe anyway, so Appends may use the urgent lane again.
     pub(super) fn bulk_lost(&self) {
         self.by_bulk.set(None);
     }
@@ -224,7 +226,7 @@ impl Peer {
         self.lanes.iter().flat_map(Lane::connections).collect()
     }
 
-    /// Ends all connections, and the tasks that connect.
+    /// Closes all connections and cancels the dial tasks.
     pub(in crate::peer) fn end(&self, why: Bye) {
         self.dialling.borrow_mut().clear();
         self.connections().iter().for_each(|connection| connection.end(why));

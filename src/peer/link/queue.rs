@@ -1,23 +1,25 @@
-//! The messages that wait for one peer in one lane, and what is dropped when there are too many. Pure.
+//! The send queue of one lane, and its policy for dropping messages. It does no I/O.
 //!
 //! ```text
-//!   push --> control  heartbeats, votes, answers: small, first out   -- pop -->
-//!        \-> data     entries, proposals, pieces of a transfer
+//!   push --> control  heartbeats, votes, responses: small, sent first   -- pop -->
+//!        \-> data     entries, proposals, chunks of a transfer
 //! ```
 //!
-//! Raft tolerates the loss of any message, so the queue drops those that cost least.
-//! - A message replaces a waiting one that it makes useless (`replaces`): a peer that was unreachable for a while gets the newest
-//!   heartbeat, not two hundred.
-//! - Control messages overtake data. They never depend on the data before them: a heartbeat names only what was acknowledged, and
-//!   Raft tolerates any order.
-//! - If there are too many control messages, the oldest is dropped. Its sender has repeated it since.
-//! - If there are too many bytes of data, the newest message is dropped. The data is a run of entries without a gap, and without
-//!   its beginning the rest would be rejected. The limit is above Raft's window, so a leader reaches it only by repeating itself.
-//! - If the connection is lost, the data is dropped: Raft probes, and goes on from where the peer says.
-//! - While a peer cannot be reached, no data is kept, and only the newest control message of each kind.
+//! Raft tolerates the loss of any message, so the queue drops the messages whose loss costs least.
 //!
-//! Raft's flow control need not know the room in this queue: its window counts unacknowledged data, and that includes what waits
-//! here.
+//! - A message replaces a queued message that it supersedes (`replaces`). A peer that was unreachable for a while gets
+//!   the newest heartbeat, not two hundred.
+//! - Control messages overtake data. They never depend on earlier data: a heartbeat refers only to acknowledged
+//!   entries, and Raft tolerates reordering.
+//! - If there are too many control messages, the oldest is dropped. Its sender has repeated it since.
+//! - If there is too much data, the newest message is dropped. The data is a contiguous run of entries, and the peer
+//!   would reject the rest without its beginning. The limit is above Raft's window, so a leader reaches it only by
+//!   retransmitting.
+//! - If the connection is lost, all data is dropped. Raft probes, and continues from the index that the peer reports.
+//! - While a peer is unreachable, the queue keeps no data, and only the newest control message of each kind.
+//!
+//! Raft's flow control need not know how full this queue is. Its window counts all unacknowledged data, including what
+//! is queued here.
 
 use std::collections::VecDeque;
 
@@ -28,10 +30,10 @@ use crate::{
 
 use crate::peer::protocol::wire_bytes;
 
-/// Messages have a few bytes each, so this is about 32 KB.
+/// The most queued control messages. They are small, so this is about 32 KB.
 const CONTROL_MAX: usize = 256;
 
-/// See the module.
+/// A bounded send queue in which control messages have priority over data.
 #[derive(Debug, Default)]
 pub(in crate::peer) struct Queue {
     control: VecDeque<PeerMessage>,
@@ -99,19 +101,19 @@ impl Queue {
         self.control.is_empty() && self.data.is_empty()
     }
 
-    /// There is a connection, or a new attempt begins.
+    /// Called when a connection is established or a new attempt begins.
     pub(in crate::peer) fn up(&mut self) {
         self.is_down = false;
     }
 
-    /// The connection is lost. Data before the waiting messages did not arrive, so they would be rejected.
+    /// Drops the queued data after a lost connection. Earlier data did not arrive, so the peer would reject it.
     pub(in crate::peer) fn lost(&mut self) {
         self.dropped += self.data.len() as u64;
         self.data.clear();
         self.data_bytes = 0;
     }
 
-    /// An attempt to connect failed.
+    /// Called when an attempt to connect has failed.
     pub(super) fn down(&mut self) {
         self.lost();
         self.is_down = true;
@@ -187,7 +189,7 @@ fn replaces_raft(new: &Envelope, old: &Envelope) -> bool {
     }
 }
 
-/// A transfer has one piece under way at a time, so a repeated message is about the same piece or a later one.
+/// A transfer has only one chunk in flight, so a newer message of the same kind is about the same chunk or a later one.
 fn replaces_transfer(new: &TransferMessage, old: &TransferMessage) -> bool {
     std::mem::discriminant(new) == std::mem::discriminant(old)
 }

@@ -1,4 +1,4 @@
-//! Why a peer cannot be reached, for users: since when, at which addresses, and the reasons.
+//! Reports to users how long a peer has been unreachable, at which addresses, and why.
 
 use std::{io, time::Duration};
 
@@ -10,12 +10,13 @@ use super::{Peer, dial::Trouble};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerReach {
     pub id: NodeId,
-    /// `None`: it is connected.
+    /// How long the peer has been disconnected. `None` if it is connected.
     pub unreached_for: Option<Duration>,
-    /// How long this board has tried to connect without success. `None`: it is connected, or needs no lasting connection.
+    /// How long this board has been trying to connect. `None` if the peer is connected or needs no permanent
+    /// connection.
     pub tried_for: Option<Duration>,
-    /// Its addresses, each with the reason why the last attempt there failed. Without a reason, there was no attempt. Addresses where
-    /// another board answers stand last.
+    /// Each address with the error of its last attempt, or `None` if it was not tried. Addresses that belong to another
+    /// board come last.
     pub attempts: Vec<(Url, Option<String>)>,
 }
 
@@ -25,7 +26,7 @@ impl Peer {
         let failures = self.failures.borrow();
         let reason = |url: &Url| failures.iter().find(|(at, _)| at == url).map(|(_, why)| why.clone());
         let urls = self.urls.borrow();
-        // No more attempts are made there, and it is the reason still.
+        // Addresses that another board has taken are no longer dialled, but they still explain the failure.
         let taken = failures.iter().filter(|(at, _)| !urls.contains(at));
         let taken = taken.map(|(at, why)| (at.clone(), Some(why.clone())));
         let unreached_for = (!is_connected).then(|| self.inactive_since.get().elapsed());
@@ -38,7 +39,7 @@ impl Peer {
         }
     }
 
-    /// Where it is to be found from now on. False: that is known.
+    /// Replaces the peer's URLs. Returns whether they changed.
     pub(in crate::peer) fn set_urls(&self, urls: Vec<Url>) -> bool {
         self.failures.borrow_mut().retain(|(at, _)| urls.contains(at));
         let before = self.urls.replace(urls);
@@ -109,7 +110,7 @@ mod tests {
         assert!(peer.set_urls(vec![new.clone(), tls.clone()]));
         peer.note_failure(&tls, &Trouble::Late);
         assert_eq!(peer.reach().attempts, [(new, None), (tls.clone(), Some("timed out".to_owned()))]);
-        // It stays where another board has the address, which is not tried any more.
+        // The reason is kept if another board has taken the address, although it is no longer dialled.
         peer.note_failure(&tls, &Trouble::Other(NodeId(3)));
         peer.urls.borrow_mut().pop();
         let reach = peer.reach();

@@ -8,10 +8,10 @@ pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Knows the tokens and admits boards. Passed to [`crate::peer::Peers::set_reception`].
 pub trait Reception {
-    /// What the cluster keeps of the secret of this token. Errors: why the token cannot be used, in one line.
+    /// Returns the stored secret or public key of this token. The error says in one line why the token is unusable.
     fn known(&self, token: &str) -> LocalBoxFuture<'_, Result<Known, String>>;
 
-    /// Admits a board that has proven that it knows the secret. The token may have ended meanwhile, and the board may have asked
-    /// before: each key is admitted only once.
+    /// Admits a board that has proven that it knows the secret. The token may have expired since, and the request may
+    /// be a retry. Each key is admitted only once.
     fn admit(&self, token: &str, request: JoinRequest) -> LocalBoxFuture<'_, JoinAnswer>;
 }

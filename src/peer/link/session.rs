@@ -1,4 +1,4 @@
-//! A working connection, from the greetings to its end: reads and writes frames at the same time.
+//! Runs an established connection after the greetings, reading and writing frames concurrently.
 //!
 //! ```text
 //!   lane's queue --gather--> one write of many frames --> stream
@@ -6,8 +6,8 @@
 //!   stream --> input --> frames --> inbox, pongs, the peer's bye
 //! ```
 //!
-//! The side that ends a connection says why, closes its direction, and waits a moment for the other side to do the same, so that
-//! nothing it sent is lost in a reset.
+//! To close a connection, a side sends `Bye` with a reason, shuts down its write half, and briefly waits for the other
+//! side to close. Otherwise a TCP reset could discard data that it has sent.
 
 use std::{io, rc::Rc, time::Instant};
 
@@ -93,7 +93,8 @@ impl Session<'_> {
             self.connection.end(why);
         }
         let is_good = self.connection.bye().is_none();
-        // After a start of this board, the first connection in either lane tells what the peer remembers of earlier starts.
+        // After this board restarts, the first connection in either lane reports what the peer remembers of earlier
+        // runs.
         let is_first = theirs.memory.start != self.shared.start;
         if (self.lane.purpose == Purpose::Urgent || is_first) && is_good {
             let (by, memory) = (self.peer.id, theirs.memory);
@@ -104,8 +105,8 @@ impl Session<'_> {
         }
     }
 
-    /// Why the session must end at once: since the greeting, the member table may have changed, or this board may have begun to
-    /// stop.
+    /// Returns a reason to close the session immediately. Since the greeting, the member table may have changed or
+    /// shutdown may have begun.
     fn is_too_late(&self) -> Option<Bye> {
         let is_known = self.shared.peer(self.peer.id).is_some_and(|known| Rc::ptr_eq(&known, self.peer));
         match () {
@@ -155,7 +156,7 @@ impl Session<'_> {
         }
     }
 
-    /// Ends a connection that could not say goodbye in time.
+    /// Ends the session if a graceful close takes longer than `BYE_TIMEOUT`.
     async fn give_up(&self) -> End {
         self.connection.ending.raised().await;
         Timer::after(BYE_TIMEOUT).await;
@@ -183,7 +184,8 @@ impl Session<'_> {
         }
     }
 
-    /// Closes this direction, then waits: the session ends when the reader sees the other side's end, or by `give_up`.
+    /// Shuts down the write half and waits. The session ends when the reader sees the other side close, or through
+    /// `give_up`.
     async fn close(&self, mut writer: WriteHalf<Stream>) -> End {
         match writer.close().await {
             Ok(()) => future::pending().await,
@@ -219,7 +221,7 @@ impl Session<'_> {
         let mut messages = 0;
         while out.len() < WRITE_BYTES {
             let Some(message) = queue.pop() else { break };
-            // It was queued before the peer came back with an older build, which could not read it.
+            // The peer has restarted with an older version since this was queued, and could not decode it.
             if !self.connection.relays
                 && matches!(message, PeerMessage::Raft(Envelope { message: Message::Relay(_), .. }))
             {
@@ -276,7 +278,7 @@ impl Session<'_> {
         self.shared.warn(&format!("member {id} sent {what}: its {purpose} connection is closed"));
         self.connection.end(Bye::Malformed);
         drop(input);
-        // Further bytes are ignored. Reading until the other side closes makes sure that this side's goodbye arrives.
+        // Discard input until the other side closes, so that this side's `Bye` is not lost in a reset.
         let mut rest = [0; 1024];
         while reader.read(&mut rest).await.is_ok_and(|bytes| bytes > 0) {
             yield_now().await;
@@ -328,7 +330,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Counts as much as a message does, so that a peer that repeats itself cannot fill the memory.
+    /// Handles a `Reminder`. It counts against the inbox limit like a message, so that a peer cannot exhaust memory by
+    /// repeating it.
     fn reminded(&self, memory: Memory, bytes: u64) {
         if self.connection.bye().is_none() {
             let memory = Memory { relays: self.connection.relays, ..memory };
@@ -361,12 +364,12 @@ impl Session<'_> {
                     Purpose::Urgent => {
                         took.into_iter().for_each(|took| self.peer.ping_answered(took));
                     }
-                    // Only pings by bulk carry an Append's number.
+                    // Only pings in the bulk lane carry an Append's number.
                     _ => self.peer.bulk_arrived(number),
                 }
             }
             Frame::Bye(why) => return Err(End::Said(why)),
-            // Answers to questions that this board has not asked here.
+            // These frames belong on `exchange` connections.
             Frame::MemberList(_)
             | Frame::Join(_)
             | Frame::CaKey(_)
@@ -379,7 +382,8 @@ impl Session<'_> {
     }
 }
 
-/// A process that dies resets its connections, or closes them without TLS's close_notify. All other errors are the link's.
+/// Classifies an I/O error. A process that dies resets its connections or closes them without a TLS `close_notify`. All
+/// other errors are network failures.
 fn ended(error: io::Error) -> End {
     match error.kind() {
         io::ErrorKind::ConnectionReset
@@ -390,7 +394,7 @@ fn ended(error: io::Error) -> End {
     }
 }
 
-/// Bytes that were read but not used yet. The buffer grows with the bytes that arrive, not with the length in a header.
+/// The read buffer. It grows with the bytes that actually arrive, not with the length that a header claims.
 struct Input {
     bytes: Vec<u8>,
     taken: usize,
@@ -406,7 +410,7 @@ impl Input {
         &self.bytes[self.taken..self.filled]
     }
 
-    /// Never empty after `make_room`.
+    /// Returns the free part of the buffer, which is never empty after `make_room`.
     fn room(&mut self) -> &mut [u8] {
         &mut self.bytes[self.filled..]
     }
@@ -440,7 +444,7 @@ mod tests {
     use crate::peer::{link::dial, protocol::Limits};
     use crate::types::{ClusterId, NodeId, Start};
 
-    /// Most of the memory of an idle connection, besides its buffer, TLS, and the system's own.
+    /// Measures most of an idle connection's memory. Excludes its buffer, TLS and kernel memory.
     #[test]
     fn an_idle_connection_is_small() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

@@ -35,13 +35,13 @@ use super::{
     Greetings, Peer, PeerEvent, Reception, Totals, connection::Connection, inbox::Inbox, strangers::Strangers,
 };
 
-/// See the module.
+/// This board's identity, peers, inbox and limits, shared by the accept, dial and session tasks.
 pub(in crate::peer) struct Shared {
     pub(in crate::peer) cluster: ClusterId,
     pub(in crate::peer) me: NodeId,
     incarnation: u64,
     pub(in crate::peer) start: Start,
-    /// The end of this board's log.
+    /// The last entry of this board's Raft log.
     pub(in crate::peer) last: Cell<EntryId>,
     pub(in crate::peer) last_candidacy: Cell<Term>,
     /// The first entry of the latest term in which this board has led.
@@ -52,7 +52,7 @@ pub(in crate::peer) struct Shared {
     pub(in crate::peer) executor: Rc<LocalExecutor<'static>>,
     tls: RefCell<Option<Rc<Handshaker>>>,
     pub(in crate::peer) reception: RefCell<Option<Rc<dyn Reception>>>,
-    /// Places for joining boards that have proven themselves and wait.
+    /// Permits for joining boards that are authenticated and waiting for admission.
     pub(in crate::peer) joiners: Semaphore,
     pub(in crate::peer) inbox: Inbox,
     pub(in crate::peer) peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
@@ -69,7 +69,8 @@ pub(in crate::peer) struct Shared {
     warned_at: Cell<Option<Instant>>,
     /// The refusals that were reported, one for each refusing member.
     told: RefCell<BTreeMap<NodeId, Refusal>>,
-    /// The last caller that knew this board with other data, and whether it knew a leader. Reported once.
+    /// The last caller that knew this board with a different incarnation, and whether it knew a leader. Prevents
+    /// duplicate events.
     disowned: Cell<Option<(NodeId, bool)>>,
 }
 
@@ -162,8 +163,8 @@ impl Shared {
         greeting_check::of_caller(&self.greeting(theirs.from, theirs.purpose, None), theirs, &known)
     }
 
-    /// Checks a member that asks for a certificate, or for the CA key, which only voters get. It must have shown the key that the
-    /// member table has for it.
+    /// Authorizes a request for a certificate or for the CA key. The member must have presented the key that the member
+    /// table lists for it. Only voters get the CA key.
     pub(in crate::peer) fn judge_member(
         &self,
         theirs: &Greeting,
@@ -182,8 +183,8 @@ impl Shared {
         }
     }
 
-    /// Tells whether the stream has shown this member's key in the member table. For a member without a key there, its
-    /// certificate decides, if boards are identified by keys.
+    /// Whether the stream presented the key that the member table lists for `id`. If no key is listed and boards are
+    /// identified by keys, the certificate must have been issued for `id`.
     pub(super) fn is_key_of(&self, id: NodeId, stream: &Stream) -> bool {
         let listed = self.peer(id).filter(|peer| !peer.is_guest.get() && peer.has_key());
         match listed {
@@ -192,22 +193,23 @@ impl Shared {
         }
     }
 
-    /// Tells whether a message on this stream counts as that member's word, as far as this board can tell.
+    /// Whether the stream is authenticated as member `id`, as far as this board can check.
     pub(in crate::peer) fn is_word_of(&self, id: NodeId, stream: &Stream) -> bool {
         self.is_certified(stream) && self.is_key_of(id, stream)
     }
 
-    /// If boards are identified by keys, a connection without a certificate of the cluster may only join.
+    /// Whether the stream presented a certificate or needs none. If boards are identified by keys, a connection without
+    /// a certificate may only join.
     pub(in crate::peer) fn is_certified(&self, stream: &Stream) -> bool {
         stream.shown().is_some() || self.board().is_none()
     }
 
-    /// The folder of this board's identity, if it uses one.
+    /// Returns the directory of this board's keys, if it uses `Tls::Board`.
     pub(in crate::peer) fn board(&self) -> Option<PathBuf> {
         self.tls.borrow().as_ref().and_then(|tls| tls.board.clone())
     }
 
-    /// Applies to new connections; existing ones keep what they began with.
+    /// Replaces the TLS configuration for new connections. Existing connections are not affected.
     pub(in crate::peer) fn set_tls(&self, tls: Option<Handshaker>) {
         *self.tls.borrow_mut() = tls.map(Rc::new);
     }
@@ -228,7 +230,7 @@ impl Shared {
         peers.values().find(|peer| peer.has_key() && peer.is_key(shown)).map(|peer| peer.id)
     }
 
-    /// The peer with this id, after it was accepted. If it is in no table, it is a guest while it is connected.
+    /// Returns the peer with this ID. An unknown ID is added as a guest, which exists only while it is connected.
     pub(in crate::peer) fn welcome(&self, id: NodeId) -> Rc<Peer> {
         let mut peers = self.peers.borrow_mut();
         let guest = || {
@@ -258,7 +260,7 @@ impl Shared {
         Rc::new(Connection::new(number, is_dialled, greetings, shown))
     }
 
-    /// A member refuses this board. Reports lasting reasons, each once.
+    /// Handles a member's rejection of this board. Each permanent reason is reported to the engine once.
     pub(super) fn refused_by(&self, by: NodeId, reason: Refusal) {
         let lasts = !matches!(reason, Refusal::Busy | Refusal::WrongMember | Refusal::Unknown(_));
         if lasts && self.told.borrow_mut().insert(by, reason) != Some(reason) {
@@ -266,8 +268,8 @@ impl Shared {
         }
     }
 
-    /// A caller knows this board's id with other data. The caller may be no member, and may repeat this on every connection, so
-    /// it is reported once.
+    /// Reports that a caller knows this board's ID with a different incarnation. The caller need not be a member and
+    /// may repeat this on every connection, so it is reported only once.
     pub(in crate::peer) fn disowned_by(&self, theirs: &Greeting) {
         let said = Some((theirs.from, theirs.is_led));
         if self.disowned.replace(said) != said {
@@ -279,7 +281,7 @@ impl Shared {
         self.told.borrow_mut().remove(&by);
     }
 
-    /// Logs a warning about strangers, with limited rate: any host can cause many.
+    /// Logs a rate-limited warning, for events that any host can trigger repeatedly.
     pub(in crate::peer) fn warn(&self, text: &str) {
         let is_quiet = self.warned_at.get().is_some_and(|at| at.elapsed() < WARN_EVERY);
         if is_quiet {
@@ -320,7 +322,7 @@ pub(in crate::peer) async fn write_greeting(stream: &mut Stream, greeting: &Gree
     send(stream, &greeting.encode()).await
 }
 
-/// Reads one frame. Any more bytes would be unexpected.
+/// Reads exactly one frame, without reading ahead.
 pub(in crate::peer) async fn read_frame(stream: &mut Stream, bytes_max: u32) -> io::Result<Frame> {
     let bad = |what: &dyn fmt::Display| io::Error::other(format!("its answer cannot be read: {what}"));
     let mut bytes = vec![0; FRAME_HEADER_BYTES];
@@ -345,7 +347,7 @@ pub(in crate::peer) async fn write_frame(
     send(stream, &bytes).await
 }
 
-/// Greets as a board that is no member. Returns the other side's greeting, or why it refuses.
+/// Exchanges greetings as a non-member. Returns the other side's greeting, or its reason for rejecting.
 pub(in crate::peer) async fn greet_as_nobody(
     stream: &mut Stream,
     purpose: Purpose,
@@ -362,7 +364,7 @@ pub(in crate::peer) async fn greet_as_nobody(
     Ok(refusal.map_or(Ok(theirs), |reason| Err(reason.explain(&mine, &theirs))))
 }
 
-/// The greeting of a board that is no member.
+/// Returns the greeting of a non-member, with all IDs set to 0.
 pub(in crate::peer) fn nobody(purpose: Purpose, frame_bytes_max: u32) -> Greeting {
     Greeting {
         lowest: *VERSIONS.start(),

@@ -1,15 +1,16 @@
-//! Connections without a greeting so far: how many there may be, and which one ends when another comes. Pure.
+//! Limits the number of *strangers*: connections that have not sent a greeting yet. It does no I/O.
 //!
-//! A host that opens connections and sends nothing must not keep members out. So a new connection is always accepted. If there is
-//! no room, the oldest connection ends of the address that has most. So a flood from one address only displaces itself. If the
-//! flood comes from a member's own address, the member's greeting only has to be faster than that many new connections.
+//! A host that opens connections and sends nothing must not lock members out, so a new connection is always accepted.
+//! At the limit, the address with the most connections loses its oldest one. A flood from one address therefore evicts
+//! only its own connections. If the flood comes from a member's own address, the member only has to send its greeting
+//! before that many new connections arrive.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// `T` represents a connection. Dropping it ends the connection.
 #[derive(Debug)]
 pub(in crate::peer) struct Strangers<T> {
-    /// In the order in which they came.
+    /// In order of arrival.
     waiting: BTreeMap<u64, (IpAddr, T)>,
     next: u64,
     waiting_max: usize,
@@ -26,7 +27,7 @@ impl<T> Strangers<T> {
         self.next
     }
 
-    /// Returns the connection that has to end for it, if any.
+    /// Adds a connection. Returns the connection that was evicted for it, if any.
     pub(in crate::peer) fn add(&mut self, address: IpAddr, stranger: T) -> Option<T> {
         let goes = if self.waiting.len() >= self.waiting_max { self.remove_one() } else { None };
         self.waiting.insert(self.next, (address, stranger));

@@ -11,9 +11,11 @@
 //!                                    variant 1: Ping
 //! ```
 //!
-//! The order of variants and fields is a format. Add new ones at the end, and either raise the version of the greeting, or send
-//! them only to peers that have greeted as only newer builds can. TLS detects errors and tampering by itself. The checksum is for
-//! plain TCP, where the checksum of TCP itself misses one error in 65 536.
+//! The order of variants and fields is part of the wire format, so add new ones at the end. Then either raise the
+//! protocol version, or send them only to peers whose greeting shows that they support them.
+//!
+//! The checksum is for plain TCP, whose own checksum misses one error in 65 536. TLS already detects errors and
+//! tampering.
 
 use std::mem;
 
@@ -25,43 +27,43 @@ use super::{join::JoinFrame, member_list::MemberList};
 
 pub const FRAME_HEADER_BYTES: usize = 8;
 
-/// See the module.
+/// The unit of data on a connection after the greetings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Frame {
     Message(PeerMessage),
-    /// Must be answered at once, with the same number.
+    /// The receiver must immediately send a `Pong` with the same number.
     Ping {
         number: u64,
     },
     Pong {
         number: u64,
     },
-    /// The last frame of its side.
+    /// The sender is closing the connection, and sends nothing more.
     Bye(Bye),
-    /// The answer to a board that asked for the members; the last frame.
+    /// The response to a request for the member list. It is the last frame.
     MemberList(MemberList),
     /// A frame of a joining connection. Boxed, because it is large and rare.
     Join(Box<JoinFrame>),
-    /// The answer to a voter that asked for the CA key; the last frame.
+    /// The response to a request for the CA key. A second one follows if HTTPS has a separate CA.
     CaKey(CaKey),
     /// A public key (SubjectPublicKeyInfo, DER) for which a member wants a certificate.
     Certify(Bytes),
     /// The certificate (DER) that a member asked for; the last frame.
     Certificate(Bytes),
-    /// What the sender's greeting said of the receiver has changed. Sent only to peers that count their starts.
+    /// Updates the `Memory` from the sender's greeting. Sent only to peers whose greeting has a `Start`.
     Reminder(Memory),
-    /// The listener for clients for which a member wants a certificate. The answer is a `Certificate`.
+    /// Requests a certificate for a member's HTTPS listener. The response is a `Certificate`.
     CertifyListener(ListenerRequest),
 }
 
-/// Asks for the certificate of a listener.
+/// A request for an HTTPS certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListenerRequest {
     /// SubjectPublicKeyInfo, DER.
     pub public_key: Bytes,
     /// The board's names and addresses, the best one first.
     pub names: Vec<String>,
-    /// Today, in seconds since 1970, as the asking board knows it.
+    /// The current time on the requesting board, in seconds since 1970.
     pub now_s: u64,
 }
 
@@ -73,7 +75,7 @@ pub struct CaKey(pub Bytes);
 /// Why one side ends a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Bye {
-    /// The sender's process ends.
+    /// The sender is shutting down.
     Stopping,
     /// There was no message for a while.
     Idle,
@@ -89,7 +91,7 @@ pub enum Bye {
     WrongKey,
 }
 
-/// Why bytes are no frame. The connection can no longer be used, since the beginning of the next frame is unknown.
+/// A framing error. The connection is unusable afterwards, because the start of the next frame is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadFrame {
     #[error("a frame of {bytes} bytes, where {bytes_max} are allowed")]
@@ -98,7 +100,7 @@ pub enum BadFrame {
     Checksum,
     #[error("a frame that cannot be read: {0}")]
     Malformed(postcard::Error),
-    /// There are bytes behind the payload's last field.
+    /// There are extra bytes after the payload's last field.
     #[error("a frame with bytes behind its end")]
     Trailing,
 }

@@ -1,4 +1,5 @@
-//! The first bytes on a connection, one greeting from each side: the sender, the receiver, and what each side supports.
+//! The greeting, which each side sends first on a connection. It identifies the sender and the receiver, and says what
+//! the sender supports.
 //!
 //! ```text
 //! | 0     | 8      | 10     | 12      | 14      | 15      | 16      | 24   | 32 | 40              | 44          |
@@ -6,28 +7,31 @@
 //! | known_as | is_led | start  | your_start | term | index | last  | flags | last_candidacy | crc32 |
 //! | 52       | 60     | 61     | 77         | 93   | 101   | 109   | 125   | 126            | 134   |
 //!
-//! magic "SolderPe"; all numbers little endian; `length` is that of the whole greeting, 138 here. Older versions end after
-//! `incarnation`, `is_led` or `flags`. A later one may put more fields before the CRC, which is always last and covers all
-//! before it.
+//! magic "SolderPe"; all numbers little endian; `length` covers the whole greeting and is 138 in this version. Older
+//! versions end after `incarnation`, `is_led` or `flags`. Newer versions may add fields before the CRC, which is
+//! always last and covers everything before it.
 //! lowest, highest   protocol versions that the sender supports; the highest common one is used
-//! purpose           0 urgent, 1 bulk, 2 ask: a board that is no member yet (cluster, from and to are 0) asks for the members,
-//!                   3 join: such a board wants to become one, 4 authority: a voter asks for the CA key,
-//!                   5 certificate: a member asks for a certificate for its new key
-//! verdict           0 in the first greeting and in an answer that accepts; else why the answer refuses
-//! frame_bytes_max   the longest payload of a frame that the sender accepts
-//! incarnation       random, made with the sender's data directory: a board with a wiped disk has another
-//! known_as          the incarnation by which the sender knows the receiver; 0: none yet
-//! is_led            1: the sender knows a leader, so a majority of its cluster is at work
-//! start             the sender's current start: its number and mark, 8 bytes each; 0: the sender counts none
-//! your_start, term, index   what the sender remembers of the receiver: see `raft::Memory`; 0: nothing
-//! last              the last entry of the sender's log: its term and index
-//! flags             1: as far as the sender knows, the receiver is one of just two voters; 2: the sender's own storage went back in
-//!                   time, so it does not vote; 4: the sender knows the messages by which learners get sources;
-//!                   8: the entry at `index` is from `term`; 16: the sender knows `Question::Conditions`
+//! purpose           0 urgent, 1 bulk, 2 ask: a non-member (cluster, from and to are 0) requests the member list,
+//!                   3 join: a non-member asks to join, 4 authority: a voter requests the CA key,
+//!                   5 certificate: a member requests a certificate
+//! verdict           0 in the first greeting and in a response that accepts; otherwise the reason for rejecting
+//! frame_bytes_max   the longest frame payload that the sender accepts
+//! incarnation       a random ID created with the sender's data directory; it changes if the disk is wiped
+//! known_as          the receiver's incarnation as the sender knows it; 0: unknown
+//! is_led            1: the sender knows a leader, so its cluster has a quorum
+//! start             the current run of the sender's process: number and mark, 8 bytes each; 0: not tracked
+//! your_start, term, index   what the sender remembers about the receiver (see `raft::Memory`); 0: nothing
+//! last              the term and index of the last entry in the sender's log
+//! flags             1: as far as the sender knows, the receiver is one of exactly two voters
+//!                   2: the sender's storage was rolled back, so it does not vote
+//!                   4: the sender supports the relay messages for learners
+//!                   8: the entry at `index` is from `term`
+//!                   16: the sender supports `Question::Conditions`
 //! last_candidacy    the highest term in which the sender may have been a candidate
 //!
-//! member 1 of cluster 5, at its third start, to member 2, which it knows as 7 and whose second start it remembers, with log 40 in
-//! term 6; its own log ends at 41@7, it leads term 7, and the receiver is one of two voters; urgent, 4 MiB, incarnation 9, led:
+//! Example: member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection to member 2, accepting
+//! frames of 4 MiB. It knows member 2 with incarnation 7, second start, term 6 and index 40, as one of two voters.
+//! Its own log ends at 41@7, and it is the leader of term 7.
 //!   53 6f 6c 64 65 72 50 65 8a 00 01 00 01 00 00 00  magic, 138, versions 1 to 1, urgent, accepted
 //!   05 00 00 00 00 00 00 00 01 00 00 00 00 00 00 00  cluster, from
 //!   02 00 00 00 00 00 00 00 00 00 40 00              to, frame_bytes_max
@@ -42,7 +46,7 @@
 //!   61 5b a5 e6                                      crc32
 //! ```
 //!
-//! The side that connected greets first. Bytes behind a greeting are read only after both greetings were checked.
+//! The dialling side sends its greeting first. Nothing else is read until both greetings have been checked.
 
 use std::ops::RangeInclusive;
 
@@ -53,22 +57,22 @@ use crate::{
 
 const MAGIC: &[u8; 8] = b"SolderPe";
 
-/// The length that this build writes.
+/// The length of the greeting that this version sends.
 pub const GREETING_BYTES: usize = 138;
 
-/// The length that the first builds wrote.
+/// The length of the greeting that the oldest versions send.
 const GREETING_BYTES_MIN: usize = 56;
 
-/// The most that a later build may write. No more is read from a stranger.
+/// The longest greeting that a future version may send. No more than this is read from a stranger.
 pub const GREETING_BYTES_MAX: usize = 256;
 
 /// The greeting's beginning up to the end of its length field.
 pub const GREETING_HEAD_BYTES: usize = 10;
 
-/// The protocol versions that this build supports. `frame` describes them.
+/// The supported protocol versions. `frame` describes them.
 pub const VERSIONS: RangeInclusive<u16> = 1..=1;
 
-/// See the module.
+/// The first message from each side of a connection. The module documentation describes the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeting {
     pub lowest: u16,
@@ -83,14 +87,13 @@ pub struct Greeting {
     pub known_as: u64,
     pub is_led: bool,
     pub reports_conditions: bool,
-    /// The sender's current start.
+    /// Identifies the current run of the sender's process.
     pub start: Start,
-    /// What the sender remembers of the receiver, and says of itself.
+    /// What the sender remembers about the receiver, and its own Raft state.
     pub memory: Memory,
 }
 
-/// What a connection is for.
-/// The order is a format.
+/// What a connection is for. The order of the variants is part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Purpose {
     /// For messages that must not wait: votes, heartbeats, appends of ordinary size.
@@ -99,46 +102,46 @@ pub enum Purpose {
     /// For messages that may take their time: catching up, and single large entries.
     #[display("bulk")]
     Bulk,
-    /// A board that is no member yet asks for the members. See `exchange::member_query`.
+    /// A non-member requests the member list. See `exchange::member_query`.
     #[display("asking")]
     Ask,
-    /// A board that is no member yet wants to become one. See `exchange::join`.
+    /// A non-member asks to join. See `exchange::join`.
     #[display("joining")]
     Join,
     /// A voter asks another for the CA key. See `exchange::ca_key`.
     #[display("authority")]
     CaKey,
-    /// A member that renews its key asks for a certificate. See `exchange::certificate`.
+    /// A member requests a certificate for a renewed key or for HTTPS. See `exchange::certificate`.
     #[display("certificate")]
     Certificate,
 }
 
 impl Purpose {
-    /// The purposes of lasting connections between members.
+    /// The purposes of long-lived connections between members.
     pub(in crate::peer) const LANES: [Purpose; 2] = [Purpose::Urgent, Purpose::Bulk];
 }
 
-/// Why a connection is refused. The numbers are a format.
+/// Why a connection is rejected. The numeric codes are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// There is no common version.
     Version,
     OtherCluster,
-    /// The caller looks for another member.
+    /// The caller wanted to reach a different member.
     WrongMember,
-    /// The caller was removed from the cluster, for good.
+    /// The caller was permanently removed from the cluster.
     Removed,
-    /// The caller is no member, and the refusing member's table is certainly up to date.
+    /// The caller is not a member, and the rejecting member's table is known to be current.
     NotMember,
     /// Both sides have the same id.
     SameMember,
-    /// Too many members are connected that this one does not know yet.
+    /// Too many guests (members that are not in this board's table yet) are connected.
     Busy,
     /// The caller's data directory is not the one that this member had: its disk was wiped.
     WipedDisk,
-    /// One of the two is not the board that the member table says: it has not shown the key that is listed there.
+    /// One side did not present the key that the member table lists for it.
     WrongKey,
-    /// The caller has shown no certificate of the cluster's CA.
+    /// The caller did not present a certificate from the cluster's CA.
     NoCertificate,
     /// Joining needs TLS.
     Plain,
@@ -146,7 +149,7 @@ pub enum Refusal {
     NotVoter,
     /// The called member does not have the CA key.
     NoCa,
-    /// A reason that only newer builds know.
+    /// A reason that only newer versions know.
     Unknown(u8),
 }
 
@@ -257,7 +260,7 @@ impl Refusal {
     }
 }
 
-/// Why bytes are no greeting.
+/// Why a greeting cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadGreeting {
     /// Another protocol, or none.

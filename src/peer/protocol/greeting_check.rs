@@ -1,4 +1,4 @@
-//! Checks greetings: decides which connections are accepted. Pure.
+//! Decides from the greetings whether to accept a connection. It does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ pub(in crate::peer) struct Known<'a> {
     pub(in crate::peer) is_member: bool,
     /// The incarnation in the member table for the caller's id; 0: unknown.
     pub(in crate::peer) incarnation: u64,
-    /// The caller has shown the key that the table has for its id, or the table has none. A guest has shown a certificate for its
-    /// id.
+    /// The caller presented the key that the table lists for its ID, or the table lists none. For a guest, the caller
+    /// presented a certificate for its ID.
     pub(in crate::peer) is_key: bool,
-    /// The caller has shown a certificate, or this board needs none.
+    /// The caller presented a certificate, or this board does not require one.
     pub(in crate::peer) is_certified: bool,
     pub(in crate::peer) removed: &'a BTreeSet<NodeId>,
     pub(in crate::peer) takes_guests: bool,
@@ -47,19 +47,20 @@ pub(in crate::peer) fn of_caller(mine: &Greeting, theirs: &Greeting, known: &Kno
     Some(refusal)
 }
 
-/// Tells whether the caller knows this board's id with other data than this board has.
+/// Whether the caller knows this board's ID with a different incarnation, that is, a different data directory.
 pub(in crate::peer) fn is_disowned(mine: &Greeting, theirs: &Greeting) -> bool {
     let is_of_us = theirs.cluster == mine.cluster && theirs.to == mine.from && theirs.from != mine.from;
     is_of_us && theirs.known_as != 0 && theirs.known_as != mine.incarnation
 }
 
-/// Tells whether the two boards were in one cluster, until one of them was recovered. Recovery keeps the member ID and the incarnation.
+/// Whether the two boards were in one cluster until one of them was recovered. Recovery keeps the member ID and the
+/// incarnation.
 pub(in crate::peer) fn is_split(caller: &Greeting, called: &Greeting) -> bool {
     let is_same_data = caller.known_as != 0 && caller.known_as == called.incarnation;
     caller.cluster != called.cluster && caller.to == called.from && is_same_data
 }
 
-/// Checks the answer of the called member.
+/// Checks the greeting that the dialled member sent in response.
 pub(in crate::peer) fn of_called(mine: &Greeting, theirs: &Greeting) -> Option<Refusal> {
     match () {
         () if theirs.verdict.is_some() => theirs.verdict,
@@ -71,7 +72,7 @@ pub(in crate::peer) fn of_called(mine: &Greeting, theirs: &Greeting) -> Option<R
     }
 }
 
-/// Asking for the members needs only a common version.
+/// Checks a greeting for a member list or join request. These need a common version and purpose, but no IDs.
 pub(in crate::peer) fn of_asking(mine: &Greeting, theirs: &Greeting) -> Option<Refusal> {
     match () {
         () if theirs.verdict.is_some() => theirs.verdict,

@@ -20,7 +20,7 @@ pub struct JoinRequest {
     pub client_urls: Vec<String>,
     /// Identifies the board's hardware (`MemberRow::board`).
     pub board: Bytes,
-    /// The newest kind of entry that the board's build knows.
+    /// The highest feature level that the board's version supports.
     pub level: u32,
 }
 
@@ -54,7 +54,7 @@ pub enum JoinFrame {
         /// An HMAC or a signature, see `join_proof`.
         mac: Bytes,
     },
-    /// Sent instead of the member's proof, so it is not proven itself.
+    /// Sent instead of the member's proof, so it is not authenticated.
     Refused {
         reason: NoProof,
         why: String,
@@ -63,7 +63,7 @@ pub enum JoinFrame {
     Answer(JoinAnswer),
 }
 
-/// Why a member does not prove itself.
+/// Why a member declines to send its proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoProof {
     /// It cannot admit boards now.

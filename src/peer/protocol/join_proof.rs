@@ -5,17 +5,19 @@
 //! exporter = 32 bytes of TLS's keying material for the label EXPORTER-solder-join (RFC 8446, 7.5)
 //!
 //! newcomer   Ed25519 signature of `said` by the key pair of the seed HMAC-SHA256(secret, "solder join key")
-//! member     HMAC-SHA256(public half of that pair, said)
+//! member     HMAC-SHA256(public key of that pair, said)
 //! ```
 //!
-//! The exporter differs for each connection, and is the same at both ends only if there is no relay between them. The role
-//! prevents a proof from being sent back to its maker. Secrets have 128 bits, so a captured proof does not help to guess one.
+//! The exporter differs for each connection, and is the same at both ends only if there is no man in the middle. The
+//! role prevents a proof from being reflected back to its sender. Secrets have 128 bits, so a captured proof does not
+//! help to guess one.
 //!
-//! Members keep only the public half. It checks a joining board's proof but cannot make one. With it, a member shows that it is
-//! one of the cluster's, or has read its store; the fingerprint in a URL proves more.
+//! Members store only the public key, which can verify a joining board's proof but cannot create one. A member's proof
+//! shows only that it belongs to the cluster or has read the cluster's store. The fingerprint in a URL is a stronger
+//! check.
 //!
-//! The first builds proved both ways by HMAC-SHA256(secret, said), and kept the secret. ALPN (RFC 7301) decides in the handshake
-//! whether both sides know the newer way: see `verifier::JOIN_BY_SIGNATURE`.
+//! Older versions store the secret and use `HMAC-SHA256(secret, said)` in both directions. The two sides negotiate the
+//! scheme with ALPN (RFC 7301): see `verifier::JOIN_BY_SIGNATURE`.
 
 use ring::{
     hmac,
@@ -28,12 +30,12 @@ pub(in crate::peer) const EXPORTER_LABEL: &[u8] = b"EXPORTER-solder-join";
 
 pub(in crate::peer) type Exporter = [u8; 32];
 
-/// What members keep of a secret.
+/// What members store to verify a proof: the secret, or a public key derived from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Known {
-    /// The secret itself: kept by the first builds, and by all members while one of them has such a build.
+    /// The secret itself. Older versions store this, and so does a cluster while any member runs such a version.
     Secret([u8; 16]),
-    /// The public half of the key pair that is made from the secret.
+    /// The public key of the key pair that is derived from the secret.
     Public([u8; 32]),
 }
 
@@ -57,7 +59,7 @@ fn key_pair(secret: &[u8; 16]) -> Ed25519KeyPair {
 }
 
 impl Known {
-    /// The part of a secret that may be stored: it admits no board.
+    /// Returns the public key. It is safe to store, because it is not enough to join.
     pub fn public(&self) -> [u8; 32] {
         match self {
             Known::Public(public) => *public,
@@ -67,7 +69,7 @@ impl Known {
         }
     }
 
-    /// Tells whether the joining board signed with the private half.
+    /// Verifies the joining board's signature.
     pub(in crate::peer) fn has_signed(&self, token: &str, exporter: &Exporter, signature: &[u8]) -> bool {
         let key = UnparsedPublicKey::new(&ED25519, self.public());
         key.verify(&said(Role::Newcomer, token, exporter), signature).is_ok()
@@ -79,7 +81,7 @@ pub(in crate::peer) fn sign(secret: &[u8; 16], token: &str, exporter: &Exporter)
     Bytes::from(key_pair(secret).sign(&said(Role::Newcomer, token, exporter)).as_ref())
 }
 
-/// An HMAC with a key that both sides know: the secret, or for a member's proof the public half.
+/// Computes an HMAC proof with a key that both sides know: the secret or, for a member's proof, the public key.
 pub(in crate::peer) fn prove(key: &[u8], role: Role, token: &str, exporter: &Exporter) -> Bytes {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     Bytes::from(hmac::sign(&key, &said(role, token, exporter)).as_ref())
@@ -133,7 +135,7 @@ mod tests {
             assert!(!known.has_signed("t", &EXPORTER, &[]));
         }
         assert!(!Known::Secret(*b"0123456789abcdeg").has_signed("t", &EXPORTER, &signature));
-        // The stored half cannot be used in place of the secret.
+        // The stored public key cannot be used in place of the secret.
         assert!(!hex(known.public()).contains(&hex(SECRET)));
         let stolen: [u8; 16] = known.public()[..16].try_into().expect("sixteen bytes");
         assert!(!kept.has_signed("t", &EXPORTER, &sign(&stolen, "t", &EXPORTER)));

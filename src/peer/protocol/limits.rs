@@ -1,37 +1,38 @@
-//! What peers may cost: every limit next to its reason.
+//! The size limits and timeouts of the peer transport, each with its reason.
 
 use std::time::Duration;
 
 use crate::signal::within;
 
-/// Limits for the cost of peers.
+/// The configurable limits of the peer transport.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The longest payload of a frame. A command has at most 1.5 MiB, a board's table of leases as much, and a piece of a
-    /// transfer 256 KiB.
+    /// The longest frame payload. A command or a board's lease table takes at most 1.5 MiB, and a transfer chunk 256
+    /// KiB.
     pub frame_bytes_max: u32,
-    /// The data that may wait for one peer in one lane; a single message may be larger. Must be more than Raft's window and one
-    /// Append, or a leader that keeps to its window still loses messages.
+    /// The most data queued in one lane of one peer. A single message may be larger. This must exceed Raft's window
+    /// plus one Append, or a leader that stays within its window still loses messages.
     pub queue_bytes_max: u64,
-    /// Received data that the engine has not taken. Beyond it nothing more is read, so that TCP slows down the senders.
+    /// The most received data that may wait for the engine. Beyond it reading stops, so that TCP applies backpressure.
     pub inbox_bytes_max: u64,
-    /// Connections without a greeting; one more displaces one of them. They cost about 20 KB each, at worst 140 KB (a handshake's
-    /// messages have at most 64 KB each).
+    /// The most connections without a greeting. A further connection evicts one of them. Each costs about 20 KB, or 140
+    /// KB at worst (a handshake message can take 64 KB).
     pub strangers_max: usize,
-    /// Guests: members of this cluster that this board does not know yet. A cluster changes by one member at a time.
+    /// The most guests, which are members that this board does not know yet. Membership changes one member at a time.
     pub guests_max: usize,
-    /// From the start of a connection until both sides have greeted. A handshake takes the smallest boards half a second, and
-    /// others may be ahead of it.
+    /// The timeout from connecting until both greetings are exchanged. A TLS handshake takes half a second on the
+    /// smallest boards, and other handshakes may be queued first.
     pub greeting_timeout: Duration,
-    /// From a joining board's greeting until its answer: an entry or two go through the log, and an election may be under way.
+    /// The timeout from a joining board's greeting to the response. It covers one or two Raft commits, and possibly an
+    /// election.
     pub join_timeout: Duration,
-    /// A connection is lost when the other board's system has acknowledged nothing for this long. A link may well fail for a
-    /// second or two, and a new handshake costs more than waiting that long. But TCP retransmits ever more rarely, so after a
-    /// longer failure a new connection works sooner than the old one.
+    /// A connection fails if sent data stays unacknowledged for this long. Links often fail for a second or two, and
+    /// waiting that out is cheaper than a new handshake. But TCP retransmits with exponential backoff, so after a
+    /// longer outage a new connection works sooner than the old one.
     pub silence_timeout: Duration,
     /// The longest pause between two attempts to reach a peer.
     pub redial_max: Duration,
-    /// How often each connection is checked, and each urgent one sends a ping: one wake-up for all.
+    /// The interval of the single timer that checks all connections and pings the urgent ones.
     pub beat: Duration,
 }
 
@@ -52,11 +53,11 @@ impl Default for Limits {
     }
 }
 
-/// Larger messages go by bulk: on a link of 1 MB a second, heartbeats would wait a third of a second behind one. Only an Append
-/// of a single large entry is larger than this (`raft::Options::append_bytes_max` and its overhead).
+/// Larger messages use the bulk lane, because at 1 MB/s they would delay heartbeats by a third of a second. An Append
+/// exceeds this only if it holds a single large entry (see `raft::Options::append_bytes_max`, plus overhead).
 pub(in crate::peer) const URGENT_BYTES_MAX: u64 = 300 << 10;
 
-/// The system's send buffer of a socket. The default grows to megabytes, and heartbeats would wait behind them.
+/// The kernel's send buffer for a socket. The default grows to megabytes, which would delay heartbeats.
 pub(in crate::peer) const SEND_BUFFER_BYTES: usize = 128 << 10;
 
 /// Small frames are collected up to this size for one write: two TLS records.
@@ -65,45 +66,48 @@ pub(in crate::peer) const WRITE_BYTES: usize = 32 << 10;
 /// The size of a connection's read buffer while frames are small.
 pub(in crate::peer) const READ_BYTES: usize = 4 << 10;
 
-/// After a large frame the read buffer shrinks to this, unless the next is as large.
+/// A read buffer that has grown beyond this size is shrunk again, unless the next frame is also large.
 pub(in crate::peer) const READ_BYTES_KEPT: usize = 64 << 10;
 
-/// A connection that is not needed is closed after this many beats without a message.
+/// A connection that is not needed is closed after this many `Limits::beat` intervals without a message.
 pub(in crate::peer) const IDLE_BEATS: u32 = 3;
 
-/// How long an ending connection may take to say why.
+/// The timeout for sending `Bye` and closing a connection gracefully.
 pub(in crate::peer) const BYE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest list of members in an answer: a row has some 200 bytes, a removed id at most 10.
+/// The largest member list in a response. A row takes about 200 bytes, and a removed ID at most 10.
 pub(in crate::peer) const MEMBER_LIST_BYTES_MAX: u32 = 1 << 20;
 
-/// A join request: some names and URLs, and a key of 91 bytes.
+/// The largest join request. It holds some names and URLs, and a key of 91 bytes.
 pub(in crate::peer) const JOIN_BYTES_MAX: u32 = 16 << 10;
 
-/// Boards that have proven themselves and wait to be admitted. Members are added one at a time anyway; further boards ask again.
+/// The most authenticated boards that may wait for admission. Members are added one at a time anyway, and further
+/// boards retry.
 pub(in crate::peer) const JOINERS_MAX: usize = 16;
 
-/// A P-256 key is 138 bytes of PKCS #8.
+/// The largest frame in a CA key or certificate exchange. A P-256 key is 138 bytes of PKCS #8.
 pub(in crate::peer) const CA_BYTES_MAX: u32 = 1 << 10;
 
-/// After a connection that lasted this long, the next attempt need not wait.
+/// A connection that lasted this long resets the reconnect backoff.
 pub(in crate::peer) const STEADY: Duration = Duration::from_secs(1);
 
-/// The time to look a name up, which other limits do not include. A resolver waits 5 s for each name server that is gone, twice. So with
-/// two of them, as after a move to another network, an answer from a file or a third server comes after 20 s at most.
+/// The timeout for name resolution, which other timeouts exclude. A resolver tries each unreachable DNS server twice,
+/// for 5 s each. With two such servers, as after a move to another network, a result from a file or a third server
+/// takes up to 20 s.
 pub(in crate::peer) const LOOKUP_MAX: Duration = Duration::from_secs(21);
 
-/// Names that are looked up at the same time, each on a thread that the system's resolver may keep for long.
+/// The most concurrent name lookups. Each occupies a thread, which the system resolver may block for a long time.
 pub(in crate::peer) const LOOKUPS_MAX: usize = 4;
 
-/// Any host can cause warnings about strangers. So only one is logged in this time; the others are logged at debug level.
+/// The minimum interval between warnings about strangers, which any host can trigger. The rest are logged at debug
+/// level.
 pub(in crate::peer) const WARN_EVERY: Duration = Duration::from_secs(10);
 
-/// What the work returns, or `None` if it takes longer than this time.
+/// Runs `work` with a timeout. Returns `None` if it times out.
 pub(in crate::peer) fn in_time<T>(
     time: Duration,
     work: impl Future<Output = T>,
 ) -> impl Future<Output = Option<T>> {
-    // The compiler would keep room for the work twice.
+    // Without the box, the compiler would reserve space for the future twice.
     within(time, Box::pin(work))
 }

@@ -1,4 +1,4 @@
-//! The list of members, as a board tells it to others.
+//! The wire format of the member list.
 
 use std::collections::BTreeSet;
 
@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{Bytes, ClusterId, NodeId};
 
-/// The members, as the asked board knows them.
+/// The members, as the responding board knows them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberList {
     pub cluster: ClusterId,
-    /// The asked board.
+    /// The responding board.
     pub member: NodeId,
-    /// In the order of their ids. Empty if the asked board does not know them yet.
+    /// Ordered by ID. Empty if the responding board does not know the members yet.
     pub members: Vec<ListedMember>,
     pub removed: BTreeSet<NodeId>,
 }

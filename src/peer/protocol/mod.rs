@@ -1,4 +1,4 @@
-//! What members say to each other, as bytes: greetings, frames, URLs, and how much of each is accepted. No sockets.
+//! The wire format of the peer protocol: greetings, frames and their limits. This module does no I/O.
 
 mod frame;
 mod greeting;

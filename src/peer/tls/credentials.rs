@@ -1,7 +1,7 @@
-//! The certificates of peers, and the configuration that is made of them. The files are read again when they change.
+//! Builds the TLS configuration for peer connections from certificate files, and reloads it when they change.
 //!
-//! Everything here reads files, and is called on the thread of `handshake` only. Existing connections do not end when files
-//! change: a member that must go at once is removed from the cluster.
+//! These functions block on file I/O, so reloads run only on the `handshake` thread. Changing the files does not close
+//! existing connections. To disconnect a member immediately, remove it from the cluster.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -17,9 +17,10 @@ use super::{
 /// Where keys and certificates come from.
 #[derive(Clone, Debug)]
 pub enum Tls {
-    /// Files that an administrator provides: a CA certifies host names, until a date.
+    /// Files that an administrator provides. The certificates are for host names, and they expire.
     Files(TlsFiles),
-    /// The folder of [`crate::peer::BoardTls`], which has a certificate: a CA certifies keys, without an end.
+    /// The directory of a [`crate::peer::BoardTls`] that has a certificate. The certificates identify keys, and never
+    /// expire.
     Board(PathBuf),
 }
 
@@ -39,7 +40,7 @@ impl Tls {
 /// PEM files, as for etcd's flags of the same names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// `--peer-cert-file`: this board's certificate, then those between it and the CA.
+    /// `--peer-cert-file`: this board's certificate, followed by any intermediates.
     pub cert: PathBuf,
     /// `--peer-key-file`.
     pub key: PathBuf,
@@ -57,7 +58,7 @@ pub(super) struct Configs {
     pub(super) is_board: bool,
 }
 
-/// Errors: one line that names the file and what is wrong with it.
+/// Loads the files. The error is one line that names the file and the problem.
 pub(super) fn read(tls: Tls, clock: Clock) -> Result<Credentials, String> {
     let (files, is_board) = (tls.files(), matches!(tls, Tls::Board(_)));
     let paths = vec![files.cert.clone(), files.key.clone(), files.trusted_ca.clone()];
@@ -68,7 +69,7 @@ fn load(files: &TlsFiles, is_board: bool, clock: Clock) -> Result<(Configs, Ends
     let chain = tls::certificates(&files.cert)?;
     let authorities = tls::certificates(&files.trusted_ca)?;
     let key = tls::key(&files.key)?;
-    // Certificates of boards have no end.
+    // The certificates of `Tls::Board` never expire.
     let ends = tls::ends(&files.cert, &chain).chain(tls::ends(&files.trusted_ca, &authorities)).min();
     let ends = ends.filter(|_| !is_board);
     // The CA certificate is sent along, so that a joining board can compare it with the fingerprint in its URL.
@@ -82,5 +83,5 @@ fn load(files: &TlsFiles, is_board: bool, clock: Clock) -> Result<(Configs, Ends
     Ok((Configs { server: Arc::new(server), client: Arc::new(client), is_board }, ends))
 }
 
-/// How often the files and their end are checked while no peer connects.
+/// How often to check the files for changes and expiry, even if no peer connects.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(60);

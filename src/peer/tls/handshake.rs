@@ -1,11 +1,11 @@
-//! TLS handshakes, on a thread of their own: a signature takes a small board hundreds of milliseconds, and heartbeats must go on
-//! meanwhile.
+//! Runs TLS handshakes on a dedicated thread. A signature takes hundreds of milliseconds on a small board, and must not
+//! delay heartbeats.
 //!
-//! A handshake is a task on that thread's executor. The main thread awaits it for the stream, and ends it by dropping it. The
-//! callers limit the number of handshakes: `limits::STRANGERS_MAX`, and one for each outgoing connection. Later encryption is
-//! cheap, so the main thread does it.
+//! Each handshake is a task on that thread's executor. The main thread awaits the task to get the stream, or drops it
+//! to cancel. Callers bound the number of handshakes: `Limits::strangers_max` incoming, and one for each outgoing
+//! connection. Encryption after the handshake is cheap, so the main thread does it.
 //!
-//! The thread also reads the certificate files, which may be on a slow card.
+//! The thread also reads the certificate files, which may be on a slow SD card.
 
 use std::{
     future::Future,
@@ -39,13 +39,13 @@ use super::{
 /// A handshake needs little stack, as its state is on the heap.
 const STACK_BYTES: usize = 512 << 10;
 
-/// Encrypted bytes that a session keeps when the socket takes no more: one record.
+/// The most encrypted bytes that a session buffers while the socket is full: one record.
 const SEND_BUFFER_BYTES: usize = 32 << 10;
 
 /// A session after its handshake.
 pub(in crate::peer) struct Secured {
     pub(in crate::peer) session: TlsStream<Async<TcpStream>>,
-    /// The certificates that the other side has shown, if any.
+    /// The keys that the other side presented, if any.
     pub(in crate::peer) shown: Option<Shown>,
 }
 
@@ -93,16 +93,16 @@ impl Thread {
     }
 }
 
-/// See the module.
+/// Performs the handshakes of peer connections with this board's current credentials.
 pub(in crate::peer) struct Handshaker {
     pub(in crate::peer) thread: Thread,
     credentials: Arc<Mutex<Credentials>>,
-    /// The folder of the board's identity, if it uses one.
+    /// The directory of the board's keys, if it uses `Tls::Board`.
     pub(in crate::peer) board: Option<PathBuf>,
 }
 
 impl Handshaker {
-    /// Reads files. Errors: one line that names the file and what is wrong with it.
+    /// Loads the credentials and starts the thread. The error is one line that names the file and the problem.
     pub(in crate::peer) fn start(tls: Tls, clock: Clock) -> Result<Handshaker, String> {
         let board = match &tls {
             Tls::Board(folder) => Some(folder.clone()),
@@ -124,7 +124,8 @@ impl Handshaker {
         })
     }
 
-    /// If certificates come from files, the other side's must be for `host`, a name or an address.
+    /// Performs a client handshake. With `Tls::Files`, the server's certificate must match `host`, a name or an
+    /// address.
     pub(in crate::peer) fn connect(&self, socket: Async<TcpStream>, host: &str) -> Task<io::Result<Secured>> {
         let (credentials, host) = (self.credentials.clone(), host.to_owned());
         self.thread.connect_with(socket, move || {
@@ -135,7 +136,7 @@ impl Handshaker {
     }
 }
 
-/// Secures a connection to a peer as its URL says. Boards that are identified by keys refuse plain TCP.
+/// Starts TLS if the URL is `https`. Boards that are identified by keys reject plain TCP.
 pub(in crate::peer) async fn secure(
     tls: Option<&Handshaker>,
     socket: Async<TcpStream>,

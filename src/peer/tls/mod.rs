@@ -1,4 +1,4 @@
-//! Secures connections: a board's keys and certificates, which certificates are trusted, and handshakes on their own thread.
+//! TLS for peer connections: a board's keys and certificates, certificate verification, and the handshake thread.
 
 mod credentials;
 pub(super) mod handshake;

@@ -1,4 +1,4 @@
-//! The bytes of a connection, plain or encrypted.
+//! A peer connection's byte stream, either plain TCP or TLS.
 
 use std::{
     io,
@@ -57,7 +57,7 @@ impl Stream {
         protocol == Some(JOIN_BY_SIGNATURE)
     }
 
-    /// Bytes that only the two ends of this connection know. They differ for each label.
+    /// Exports TLS keying material, which only the two ends of this connection know. It differs for each label.
     pub(in crate::peer) fn exporter(&self, label: &[u8]) -> io::Result<[u8; 32]> {
         let secured = self.secured().ok_or_else(|| io::Error::other("a plain connection has no keys"))?;
         let exported = match &secured.session {
@@ -75,7 +75,7 @@ pub(in crate::peer) fn tune(socket: &Async<TcpStream>, silence: Duration) -> io:
     Ok(sockopt::set_socket_send_buffer_size(socket, SEND_BUFFER_BYTES)?)
 }
 
-/// Closes the connection without an answer, but properly, so that the other side logs no warning.
+/// Closes the connection cleanly without a response, so that the other side logs no warning.
 pub(in crate::peer) async fn leave(mut stream: Stream) {
     // Errors of closing do not matter.
     let _ = in_time(BYE_TIMEOUT, stream.close()).await;
@@ -134,7 +134,7 @@ impl AsyncWrite for Stream {
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            // The socket's own `poll_close` only flushes. With TLS, the session tells the other side.
+            // The socket's own `poll_close` only flushes, so shut it down explicitly. TLS sends `close_notify` itself.
             Stream::Plain(socket) => Poll::Ready(socket.get_ref().shutdown(Shutdown::Write)),
             Stream::Tls(secured) => Pin::new(&mut secured.session).poll_close(cx),
         }

@@ -1,13 +1,13 @@
-//! Decides which certificates TLS accepts: those of the cluster's own CA, shown by the holder of their key. No other root counts,
-//! not even the system's.
+//! Decides which peer certificates TLS accepts. Only the cluster's own CA is trusted, not the system's roots.
 //!
-//! webpki checks the chain, the name and the use. Only the time of the check is decided by `crate::tls`. The connecting
-//! side also checks that the certificate is for the host of the URL. The accepting side cannot know the caller's host, so the
-//! greeting and the member table decide which member it is.
+//! webpki checks the chain, the name and the key usage, at a time that `crate::tls` chooses. The dialling side also
+//! checks that the certificate matches the URL's host. The accepting side cannot know the caller's host, so it
+//! identifies the member from the greeting and the member table.
 //!
-//! Boards without certificate files (`identity`) have certificates that do not expire, for one name: the checks are the same, and
-//! no clock is needed. The member table has the hash of each member's key. There the accepting side also takes callers without a
-//! certificate, since they may want to join, and `greeting_check` makes sure that they do nothing else.
+//! Boards without configured certificate files (`identity`) use certificates that share one name and never expire. The
+//! checks are the same but need no clock, and the member table holds the hash of each member's key. These boards also
+//! accept callers without a certificate, which may want to join. `greeting_check` ensures that such callers can do
+//! nothing else.
 
 use std::{io, sync::Arc};
 
@@ -28,8 +28,9 @@ use super::identity::NAME;
 /// The ALPN name by which both sides agree that a joining board proves the secret by a signature (`join_proof`).
 pub(super) const JOIN_BY_SIGNATURE: &[u8] = b"solder-join-2";
 
-/// Configurations for both directions. `takes_nobody`: callers without a certificate are accepted, too. TLS sessions are not resumed: a
-/// resumed session would accept a member because it was accepted before, even if the files have changed since.
+/// Builds the server and client configurations. With `takes_nobody`, the server also accepts callers without a
+/// certificate. Resumption is disabled, because a resumed session would skip verification even if the files have
+/// changed.
 pub(super) fn configs(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -71,8 +72,8 @@ pub(super) fn check_server(
     servers.verify_server_cert(certificate, &[], &name, &[], NO_CLOCK.now()).map(drop)
 }
 
-/// For a board that is no member yet and has no certificate: the server must be of the CA with the URL's fingerprint, or without one,
-/// any server. `join` proves which member it has reached.
+/// Builds the configuration for a joining board, which has no certificate. The server's CA must match `pin`. Without a
+/// pin any server is accepted, and the join protocol authenticates it.
 pub(in crate::peer) fn of_newcomer(pin: Option<Bytes>) -> ClientConfig {
     let trust = pin.map_or(Trust::Any, |pin| Trust::Pinned(pin[..].try_into().unwrap_or_default()));
     let mut config = trust.config_with(None, ONLY_TLS13).expect("it has no files that could be wrong");

@@ -1,4 +1,4 @@
-//! The side of a member that admits boards.
+//! The server side of the join protocol, run by the member that admits a board.
 
 use std::{io, net::SocketAddr, rc::Rc};
 
@@ -20,7 +20,7 @@ use crate::peer::{
 struct Ended {
     /// For this board's log.
     why: String,
-    /// Set if this board does not prove itself. The joining board is told, together with `why`.
+    /// Set if this member declines to send its own proof. It is sent to the joining board together with `why`.
     no_proof: Option<NoProof>,
 }
 
@@ -42,7 +42,7 @@ pub(in crate::peer) struct Joining<'a> {
 }
 
 impl Joining<'_> {
-    /// `proven` is called once the other side is no longer a stranger.
+    /// Runs the protocol. Calls `proven` once the board's proof is verified, so that it stops counting as a stranger.
     pub(in crate::peer) async fn run(&self, mut stream: Stream, proven: impl FnOnce()) {
         let whole = async {
             let served = self.serve(&mut stream, proven).await;
@@ -90,8 +90,8 @@ impl Joining<'_> {
         }
     }
 
-    /// Checks the joining board's proof. Returns what this board needs for its own proof, and one of the few places for boards that
-    /// have proven that they know the secret.
+    /// Verifies the joining board's proof. Returns the join handler, this member's own proof, and a permit that limits
+    /// the number of concurrent joins.
     async fn check(
         &self,
         stream: &Stream,

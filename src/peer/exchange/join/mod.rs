@@ -1,4 +1,4 @@
-//! Joining: how members admit a board that they do not know yet.
+//! The join protocol, with which a member authenticates and admits a new board.
 //!
 //! ```text
 //!   joining board                              a member
@@ -7,20 +7,20 @@
 //!   greeting: join; no ids  ---------------->
 //!                         <-----------------   greeting
 //!   Proof: token, signature  --------------->  checks that it was made with the secret of that token
-//!   checks it with the public half    <-----   Proof: HMAC, or Refused
-//!   JoinRequest  --------------------------->  admits the board, through the log
+//!   checks it with the public key     <-----   Proof: HMAC, or Refused
+//!   JoinRequest  --------------------------->  admits the board, through Raft
 //!                         <-----------------   JoinAnswer                              both close
 //! ```
 //!
-//! - The secret of the URL is never sent, and what is sent is worthless on another connection (`join_proof`). So a relay between
-//!   the two sides, which has two connections, gains nothing.
-//! - A joining board says nothing about itself before the member has proven that it knows the secret, and a member does nothing
-//!   for the board before that has.
-//! - A joining board counts as a stranger until its proof. After it, the board takes one of a few places of its own, so that it
-//!   displaces no strangers.
-//! - Everything is limited in bytes and time (`limits`).
+//! - The URL's secret is never sent, and a proof is valid only on its own connection (`join_proof`). So a man in the
+//!   middle, who has two separate connections, gains nothing.
+//! - The joining board reveals nothing about itself until the member has proven that it knows the secret. The member
+//!   does nothing for the board until the board has proven the same.
+//! - The joining board counts as a stranger until its proof is verified. It then takes one of a few slots reserved for
+//!   joins, so that it does not evict strangers.
+//! - Every step has a size limit and a timeout (`limits`).
 //!
-//! Not here: tokens, ids and the member table (`Reception`).
+//! Tokens, IDs and the member table are handled behind the `Reception` trait.
 
 mod member;
 mod newcomer;
@@ -30,24 +30,24 @@ use crate::types::Bytes;
 pub(in crate::peer) use self::member::Joining;
 pub use self::newcomer::{Joiner, Reached};
 
-/// The parts of a join URL that prove something.
+/// The credentials in a join URL.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("Pass({token})")]
 pub struct Pass {
-    /// Names the secret to the members. It is not secret itself.
+    /// Tells members which secret is meant. The token itself is not secret.
     pub token: String,
     pub secret: [u8; 16],
     /// SHA-256 of the CA certificate. `None`: the URL was made before the CA existed.
     pub pin: Option<Bytes>,
 }
 
-/// Why there is no trustworthy answer. Each text is one line that says what is wrong and what to do.
+/// Why a join attempt got no authenticated response. Each text is one line that gives the problem and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub enum JoinError {
-    /// There is no answer, or none about joining. A retry may help.
+    /// There was no response, or it was not a join response. A retry may help.
     Unreachable(String),
-    /// The board there belongs to another cluster than the URL.
+    /// The other board does not belong to the URL's cluster.
     WrongPin(String),
     /// One side does not know the secret.
     NotProven(String),

@@ -1,4 +1,4 @@
-//! The side of the board that wants to join.
+//! The client side of the join protocol, run by the board that wants to join.
 
 use std::{
     io,
@@ -29,13 +29,13 @@ use crate::peer::{
 
 use super::{JoinError, Pass};
 
-/// The time to connect, once the name was looked up.
+/// The connect timeout, excluding name resolution.
 const REACH_MAX: Duration = Duration::from_secs(3);
 
-/// The time to secure the connection and check the member.
+/// The timeout for the TLS handshake, including verification of the member's certificate.
 const SECURE_MAX: Duration = Duration::from_secs(5);
 
-/// Connects and asks to join. Usually short-lived; costs a thread.
+/// Connects to members and sends join requests. It owns a thread, and is usually short-lived.
 pub struct Joiner {
     thread: Thread,
     lookups: Arc<Semaphore>,
@@ -55,13 +55,13 @@ impl Reached {
 }
 
 impl Joiner {
-    /// Errors: one line; the system gives no thread.
+    /// Fails with a one-line error if the handshake thread cannot be started.
     pub fn new() -> Result<Joiner, String> {
         let thread = Thread::start(future::pending()).map_err(no_thread)?;
         Ok(Joiner { thread, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) })
     }
 
-    /// Connects, or fails. That takes a few seconds, and longer if the host's name cannot be looked up at once.
+    /// Opens a TCP connection. This can take a few seconds, or longer if name resolution is slow.
     pub async fn reach(&self, url: &Url) -> Result<Reached, JoinError> {
         if !url.is_tls {
             return Err(JoinError::Refused(format!(
@@ -74,7 +74,7 @@ impl Joiner {
         Ok(Reached { url: url.clone(), socket })
     }
 
-    /// Asks the member once. It may take as long as `limits::JOIN_TIMEOUT`, so `timeout` should not be less.
+    /// Sends one join request. The member may take up to `Limits::join_timeout`, so `timeout` should be at least that.
     pub async fn join(
         &self,
         reached: Reached,
@@ -93,7 +93,7 @@ async fn connected<T>(most: Duration, work: impl Future<Output = io::Result<T>>)
     in_time(most, work).await.unwrap_or_else(|| Err(late()))
 }
 
-/// The URL and the pass, for messages.
+/// One join attempt: the member's URL and the credentials.
 struct Attempt<'a> {
     url: &'a Url,
     pass: &'a Pass,
@@ -125,7 +125,7 @@ impl Attempt<'_> {
             JoinFrame::Answer(answer) => answer,
             other => return Err(self.nonsense(&other)),
         };
-        // The CA must fit the URL's fingerprint, even though the member has proven that it knows the secret.
+        // The CA must match the URL's fingerprint, even though the member has proven that it knows the secret.
         if let (JoinAnswer::Welcome { ca, .. }, Some(pin)) = (&answer, &self.pass.pin)
             && **pin != sha256(ca)
         {
@@ -136,11 +136,11 @@ impl Attempt<'_> {
         Ok(answer)
     }
 
-    /// Both sides prove that they know the secret. Returns an answer if the member cannot admit boards now.
+    /// Exchanges proofs of the secret. Returns `Some` if the member cannot admit boards right now.
     async fn prove(&self, stream: &mut Stream) -> Result<Option<JoinAnswer>, JoinError> {
         let Pass { token, secret, .. } = self.pass;
         let exporter = stream.exporter(join_proof::EXPORTER_LABEL).map_err(|error| self.link(&error))?;
-        // A member of an older build knows the secret itself.
+        // Older versions store the secret itself, and use an HMAC in both directions.
         let (mac, key) = if stream.joins_by_signature() {
             (join_proof::sign(secret, token, &exporter), Known::Secret(*secret).public().to_vec())
         } else {

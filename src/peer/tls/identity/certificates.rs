@@ -1,4 +1,5 @@
-//! The certificates of boards: one name for all, one with the member's id, and no end.
+//! Creates and verifies member certificates. Each has a name that all boards share and a name with the member's ID, and
+//! never expires.
 
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
@@ -69,7 +70,7 @@ impl Signer<'_> {
         let mut params = params(NAME)?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        // A founder has no id yet, so its certificate is for any. That gives it nothing more, as it holds the CA key.
+        // A founder has no ID yet, so it gets a wildcard. That grants nothing extra, because it holds the CA key.
         let id = member.map_or_else(|| format!("*.{NAME}"), name_of);
         let certificate = self.issue(params, vec![NAME.to_owned(), id], public_key)?;
         check(self.ca, certificate.der(), public_key)
@@ -77,8 +78,8 @@ impl Signer<'_> {
         Ok(certificate.der().to_vec())
     }
 
-    /// Signs a certificate with these names for this public key. It names the CA key as the CA certificate does: Python refuses one that
-    /// does not.
+    /// Signs a certificate with these names for this public key. Its authority key identifier matches the CA
+    /// certificate's subject key identifier, because Python rejects it otherwise.
     pub(super) fn issue(
         &self,
         mut params: CertificateParams,
@@ -115,7 +116,7 @@ pub(super) fn params(name: &str) -> Result<CertificateParams, String> {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = date_time_ymd(1970, 1, 1);
-    // RFC 5280, 4.1.2.5: 99991231235959Z means that there is no end.
+    // RFC 5280, 4.1.2.5: 99991231235959Z means no expiry.
     params.not_after = date_time_ymd(9999, 12, 31) + std::time::Duration::from_secs(86_399);
     let mut serial = [0; 16];
     SystemRandom::new().fill(&mut serial).map_err(|_| "the system gives no random numbers")?;
@@ -123,7 +124,8 @@ pub(super) fn params(name: &str) -> Result<CertificateParams, String> {
     Ok(params)
 }
 
-/// The error completes a sentence that begins with "the certificate".
+/// Checks that `ca` signed the certificate for `public_key`. The error completes a sentence that begins with "the
+/// certificate".
 pub(super) fn check(
     ca: &CertificateDer<'static>,
     certificate: &CertificateDer<'_>,

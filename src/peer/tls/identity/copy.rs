@@ -1,4 +1,4 @@
-//! The CA in a file of its own: what `snapshot save --with-authority` keeps beside a snapshot.
+//! The CA backup file that `snapshot save --with-authority` writes next to a snapshot.
 //!
 //! ```text
 //!   FILE.authority  0600
@@ -7,13 +7,13 @@
 //!   cluster: 8e9e05c52164694d
 //!   -----BEGIN CERTIFICATE-----    ca.crt
 //!   -----BEGIN PRIVATE KEY-----    ca.key
-//!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one: builds that do not know it read the first two
+//!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one; older versions read only the first two
 //!   -----BEGIN PRIVATE KEY-----    https-ca.key
 //! ```
 //!
-//! Text before the first BEGIN is no part of PEM (RFC 7468, 5.2); here it tells to which cluster's snapshots the file belongs.
-//! The CA is not in the snapshot itself, because a snapshot holds only the store, which is the same on every member, and learners
-//! have it too.
+//! PEM ignores text before the first BEGIN (RFC 7468, 5.2). Here that text names the cluster whose snapshots the file
+//! belongs to. The CA is not in the snapshot itself, because a snapshot holds only the store, which every member has,
+//! including learners.
 
 use std::{fs, io, path::Path};
 
@@ -35,7 +35,7 @@ const ABOUT: &str = "# Keep this file secret: anyone who has it can admit boards
 
 const CLUSTER: &str = "cluster: ";
 
-/// See the module.
+/// A backup of a cluster's CA certificates and keys.
 pub struct CaCopy {
     cluster: ClusterId,
     ca: CertificateDer<'static>,
@@ -44,8 +44,8 @@ pub struct CaCopy {
 }
 
 impl CaCopy {
-    /// Copies the CA of `cluster` from a member's keys. Also returns the hash of the member's own key. Errors, here and below:
-    /// one line that names the file.
+    /// Copies the CA of `cluster` from a member's key directory. Also returns the hash of the member's own key. All
+    /// errors of this type are one line that names the file.
     pub fn of(folder: &Path, cluster: ClusterId) -> Result<(CaCopy, Bytes), String> {
         let board = BoardTls::open(folder)?.filter(BoardTls::has_ca_key);
         match board.map(|board| (board.key_hash(), board.ca, board.ca_key, board.https)) {
@@ -107,8 +107,8 @@ impl CaCopy {
         write_whole(path, &text).map_err(|error| format!("{} cannot be written: {error}", path.display()))
     }
 
-    /// Shows a member that the caller could admit boards anyway, so that a snapshot may include the invitations. The proof tells
-    /// nothing about the key, and is good for nothing else.
+    /// Returns a proof that the caller holds the CA key. Such a caller could admit boards anyway, so a member may
+    /// include invitations in its snapshot. The proof reveals nothing about the key and has no other use.
     pub fn proof(&self) -> Bytes {
         Bytes::from(hmac::sign(&proof_key(&self.key), &proven(self.cluster)).as_ref())
     }

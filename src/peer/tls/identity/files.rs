@@ -1,4 +1,5 @@
-//! A folder of keys and certificates in PEM. Errors are explained, and a power cut leaves either the old file or the new one.
+//! Reads and writes the PEM files in a board's key directory. Writes are atomic, so a power cut leaves either the old
+//! file or the new one.
 
 use std::{
     fs::{self, DirBuilder},
@@ -16,7 +17,7 @@ use crate::{
     tls::pem,
 };
 
-/// Keys and certificates have a few hundred bytes. Anything larger is another file.
+/// Keys and certificates take a few hundred bytes, so a larger file must be the wrong file.
 pub(super) const FILE_BYTES_MAX: u64 = 64 << 10;
 
 pub(super) struct Folder(PathBuf);
@@ -34,7 +35,7 @@ impl Folder {
         self.path(name).exists()
     }
 
-    /// Completes an error about the folder with what to do.
+    /// Adds the directory's path and recovery advice to an error.
     pub(super) fn advise(&self, wrong: String) -> String {
         format!(
             "{} cannot be used: {wrong}: put back a copy of the folder, or, to have this board join anew, remove the whole \

@@ -1,17 +1,18 @@
-//! One key follows another: what a member that has renewed its key shows to members that know an older one.
+//! Key handovers, which let a member with a renewed key authenticate to peers that know only an older key.
 //!
 //! ```text
 //!   member.crt   | CA: key 3 is member 7's | key 2: my successor is 3 | key 1: my successor is 2 | ..
 //! ```
 //!
-//! A handover is a certificate that the older key has signed for itself. Its only name is the hash of the newer key, in
-//! hexadecimal: `<32 digits>.<32 digits>.next.solder.internal`. Handovers follow the certificate in each handshake, newest first.
+//! A handover is a certificate that is self-signed by the older key. Its only name is the hash of the newer key in
+//! hexadecimal: `<32 digits>.<32 digits>.next.solder.internal`. In each handshake, the handovers follow the member's
+//! certificate, newest first.
 //!
-//! - A member that has an older key in its table accepts the newer one, until its table has the newer one; from then on the older
-//!   key is worthless. So a member that has renewed its key can connect everywhere, whether the others have learned of it or not.
-//! - Only the older key can sign a handover. A signature of the CA would not do: members that held the CA key and were removed
-//!   could then pose as any member. A thief of an older key can pose as that member to peers that have not learned of the
-//!   renewal, and to no others.
+//! - A peer whose table lists an older key accepts the newer key. Once its table lists the newer key, it rejects the
+//!   older one. So a member can connect to all peers after a renewal, whether or not they have learned of it.
+//! - Only the older key can sign a handover. If the CA signed handovers, a removed member that held the CA key could
+//!   impersonate any member.
+//! - A stolen older key can impersonate the member only to peers that have not learned of the renewal.
 
 use std::sync::Arc;
 
@@ -27,8 +28,8 @@ use super::{
     certificates::{params, shown_key, text},
 };
 
-/// A member that missed this many renewals of another's key can no longer verify that member, and does not accept it before it
-/// has learned the newest key from a third member. Each handover takes about 400 bytes of a handshake.
+/// The most handovers in a chain. A peer that has missed more renewals cannot verify the member until it learns the
+/// newest key from a third member. Each handover adds about 400 bytes to a handshake.
 pub(super) const HANDOVERS_MAX: usize = 16;
 
 /// The subject of a handover, in place of a name.
@@ -43,14 +44,14 @@ impl Shown {
     pub(in crate::peer) fn of(chain: &[CertificateDer<'_>]) -> Result<Option<Shown>, rustls::Error> {
         let Some((first, rest)) = chain.split_first() else { return Ok(None) };
         let mut keys = vec![shown_key(first)?];
-        // One certificate more is the CA's own, or several where an administrator provides the files.
+        // Allow one extra certificate: the CA's. Files from an administrator may add several.
         for certificate in rest.iter().take(HANDOVERS_MAX + 1) {
             keys.extend(older(certificate, &keys[keys.len() - 1]));
         }
         Ok(Some(Shown(keys.into())))
     }
 
-    /// Tells whether the other side is the member with this key in the table.
+    /// Whether `listed`, a key hash from the member table, is the presented key or one of its predecessors.
     pub(in crate::peer) fn is(&self, listed: &[u8]) -> bool {
         self.0.iter().any(|key| key[..] == *listed)
     }

@@ -1,11 +1,12 @@
-//! The CA for https, once that is another one than the members': after the card of a voter was stolen, which has the first CA's key.
+//! A separate CA for HTTPS. It is created after a voter's SD card was stolen, because the card holds the original CA
+//! key.
 //!
 //! ```text
-//! data-dir/tls    https-ca.crt, https-ca.key      as ca.crt and ca.key, but they sign only listeners for clients
+//! data-dir/tls    https-ca.crt, https-ca.key      like ca.crt and ca.key, but only for HTTPS certificates
 //! ```
 //!
-//! Among themselves, members keep the first CA: there a board is known by its key, and one that was removed is refused. A joining board
-//! needs no other CA either, because members prove to it that they know an invitation from after the theft.
+//! Peer connections keep the original CA, because they identify a board by its key and reject removed boards. Joining
+//! boards need no new CA either, because members prove to them that they know an invitation created after the theft.
 
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
@@ -19,15 +20,15 @@ const KEY: &str = "https-ca.key";
 
 pub(super) struct HttpsSigner {
     pub(super) ca: CertificateDer<'static>,
-    /// Voters have it.
+    /// The CA's private key, which only voters have.
     pub(super) key: Option<KeyPair>,
 }
 
 impl HttpsSigner {
-    /// `None`: the members' CA signs listeners, too.
+    /// Returns `None` if there is no separate CA, so that the members' CA signs HTTPS certificates too.
     pub(super) fn read(folder: &Folder) -> Result<Option<HttpsSigner>, String> {
         let Some(ca) = folder.certificate(CERTIFICATE)? else { return Ok(None) };
-        // That of an earlier CA may have been left there.
+        // The key file may be left over from an earlier CA.
         let key = folder.key(KEY)?.filter(|key| fits(&ca, key).is_ok());
         Ok(Some(HttpsSigner { ca, key }))
     }
@@ -46,17 +47,17 @@ impl HttpsSigner {
 }
 
 impl BoardTls {
-    /// The CA certificate for https, DER. `None`: it is the members'.
+    /// Returns the HTTPS CA certificate in DER, or `None` if HTTPS uses the members' CA.
     pub fn https_ca(&self) -> Option<Bytes> {
         self.https.as_ref().map(|https| Bytes::from(https.ca.as_ref()))
     }
 
-    /// SHA-256 of the CA certificate by which clients know the boards.
+    /// SHA-256 of the CA certificate that clients trust.
     pub fn https_pin(&self) -> Option<Bytes> {
         self.https.as_ref().map(|https| hash(&https.ca)).or_else(|| self.pin())
     }
 
-    /// What signs listeners here. `None`: this board does not have the key.
+    /// Returns the signer for HTTPS certificates, or `None` if this board does not have its key.
     pub(super) fn https_signer(&self) -> Option<Signer<'_>> {
         match &self.https {
             Some(https) => Some(Signer { ca: &https.ca, key: https.key.as_ref()? }),
@@ -74,7 +75,7 @@ impl BoardTls {
         Ok(ca)
     }
 
-    /// Takes over the CA for https that another member has made. Its key comes from a voter.
+    /// Installs an HTTPS CA certificate that another member created. The key is fetched separately from a voter.
     pub fn keep_https_ca(&mut self, ca: &[u8]) -> Result<(), String> {
         let https = HttpsSigner { ca: CertificateDer::from(ca.to_vec()), key: None };
         certificates::shown_key(&https.ca).map_err(|error| format!("the new CA cannot be read: {error}"))?;
@@ -83,13 +84,14 @@ impl BoardTls {
         Ok(())
     }
 
-    /// The key of that CA for another voter (PKCS #8, DER).
+    /// Returns the HTTPS CA key to send to another voter (PKCS #8, DER).
     pub fn https_ca_key(&self) -> Option<Bytes> {
         let key = self.https.as_ref()?.key.as_ref()?;
         Some(Bytes::from(key.serialized_der()))
     }
 
-    /// Keeps the key that another voter has sent. If it is of another CA, this board learns of that soon.
+    /// Verifies and stores the HTTPS CA key from another voter. If it belongs to a CA that this board does not know
+    /// yet, the key is not stored, and the board learns of that CA soon.
     pub fn keep_https_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
         let Some(https) = &mut self.https else { return Ok(()) };
         let key = certificates::read_key(key)
@@ -134,13 +136,13 @@ mod tests {
         voter.keep_https_ca_key(&founder.https_ca_key().expect("it made it")).expect("it fits");
         let voter = BoardTls::open(&folder("2")).expect("readable").expect("it has a key");
         assert!(voter.has_ca_key() && voter.certify_listener(&request).is_ok());
-        // A copy for a restore has both.
+        // A backup includes both CAs.
         let (copy, _) = CaCopy::of(&folder("2"), ClusterId(7)).expect("it has all keys");
         copy.write(&dir.path().join("copy")).expect("room");
         CaCopy::read(&dir.path().join("copy")).expect("readable").found(&folder("3")).expect("room");
         let restored = BoardTls::open(&folder("3")).expect("readable").expect("it has a key");
         assert!(restored.https_pin() == voter.https_pin() && restored.pin() == old && restored.has_ca_key());
-        // The next theft: the key of the CA before is none any more.
+        // After a second theft, the previous HTTPS CA key no longer counts.
         let mut voter = voter;
         voter.keep_https_ca(&founder.renew_https_ca().expect("room")).expect("room");
         assert!(!voter.has_ca_key());

@@ -1,14 +1,18 @@
-//! The key and certificate with which a board serves clients by https. They are its own, apart from those for peers.
+//! The key and certificate with which a board serves HTTPS clients. They are separate from those for peers.
 //!
 //! ```text
-//! data-dir/tls    client.key, client.crt      signed by the same CA, for this board's names and addresses, at most 825 days
+//! data-dir/tls    client.key, client.crt      signed by the same CA, for this board's names and addresses,
+//!                                             valid for at most 825 days
 //! ```
 //!
-//! - The certificate names a server only: it opens no connection to a peer, and makes its holder no client.
-//! - Browsers and curl check names and dates. Solder's own client checks the CA and the name that all boards have (`tls::BOARD`).
-//! - Strict clients, as Python 3.13, want the identifier of the CA key in it (RFC 5280, 4.2.1.1). Older builds leave that out, and
-//!   the voter that signs may have one. So a certificate without it stays in use until there is a better one.
-//! - A board that has no clock yet takes the date of its release for today. The certificate is renewed when the clock is right.
+//! - The certificate is for server authentication only. It cannot be used to connect to a peer or as a client
+//!   certificate.
+//! - Browsers and curl check names and dates. Solder's own client checks the CA and the name that all boards share
+//!   (`tls::BOARD`).
+//! - Strict clients, such as Python 3.13, require an authority key identifier (RFC 5280, 4.2.1.1). Older versions omit
+//!   it, and the signing voter may run one. So a certificate without it stays in use until a better one is available.
+//! - A board whose clock is not set uses its release date as the current date. It renews the certificate once the clock
+//!   is correct.
 
 use std::{path::Path, time::Duration};
 
@@ -35,13 +39,14 @@ const DAYS: u64 = 825;
 
 const DAY_S: u64 = 86_400;
 
-/// Clocks differ a little, so a new certificate is valid since yesterday.
+/// A new certificate is backdated by a day to allow for clock skew.
 const BEFORE_S: u64 = DAY_S;
 
-/// A certificate is renewed when less than this is left: a board that was off for months is still in time.
+/// A certificate is renewed when less than this time is left, so that it is still valid after a board was offline for
+/// months.
 const RENEW_BEFORE_S: u64 = 275 * DAY_S;
 
-/// The most names, and the longest: more is no board's.
+/// Limits on the number and length of names. No real board exceeds them.
 const NAMES_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 253;
 
@@ -66,7 +71,7 @@ impl BoardTls {
     }
 }
 
-/// See the module.
+/// A board's HTTPS key and certificate, and the CA that signs the certificate.
 pub struct ListenerTls {
     folder: Folder,
     key: KeyPair,
@@ -75,7 +80,7 @@ pub struct ListenerTls {
 }
 
 impl ListenerTls {
-    /// Reads the files, and makes a key if there is none. `folder` is that of a board that has a CA certificate.
+    /// Reads the files, and creates a key if there is none. `folder` must contain a CA certificate.
     pub fn open(folder: &Path) -> Result<ListenerTls, String> {
         let folder = Folder::new(folder);
         let ca = match HttpsSigner::read(&folder)? {
@@ -83,7 +88,7 @@ impl ListenerTls {
             None => folder.certificate(CA_CERTIFICATE)?,
         };
         let ca = ca.ok_or("this board has no CA certificate")?;
-        // Both can be made again, so a damaged file is no problem.
+        // The key and certificate can be recreated, so a damaged file is treated as missing.
         let known = folder.key(KEY).ok().flatten();
         let key = match known {
             Some(key) => key,
@@ -102,7 +107,8 @@ impl ListenerTls {
         ListenerRequest { public_key: certificates::public_key(&self.key).into(), names, now_s }
     }
 
-    /// Tells whether the certificate is for all these names, and neither too old nor of another CA.
+    /// Whether the certificate covers all these names, is currently valid and not due for renewal, and was signed by
+    /// the current CA.
     pub fn is_good_for(&self, names: &[String], now_s: u64) -> bool {
         let Some(certificate) = &self.certificate else { return false };
         let Some(validity) = Validity::of(certificate) else { return false };
@@ -111,7 +117,7 @@ impl ListenerTls {
         is_in_time && self.names(certificate, names) && self.is_signed(certificate)
     }
 
-    /// Tells whether the certificate has the identifier of the CA key.
+    /// Whether the certificate has an authority key identifier.
     pub fn names_ca(&self) -> bool {
         self.certificate.as_ref().is_some_and(|certificate| authority_key_id(certificate).is_some())
     }
@@ -128,7 +134,7 @@ impl ListenerTls {
         verifier::check_server(&self.ca, certificate, BOARD).is_ok()
     }
 
-    /// Checks and keeps a certificate (DER) for this key.
+    /// Verifies and stores a certificate (DER) for this key.
     pub fn keep(&mut self, certificate: &[u8]) -> Result<(), String> {
         let certificate = CertificateDer::from(certificate.to_vec());
         if !certificates::is_for(&certificate, &self.key) || !self.is_signed(&certificate) {
@@ -147,7 +153,8 @@ impl ListenerTls {
         super::hash(&certificates::public_key(&self.key))
     }
 
-    /// What a listener shows: the certificate, then the CA's, so that a client can compare that with the fingerprint in its URL.
+    /// Returns the listener's chain and key. The chain includes the CA certificate, so that a client can compare it
+    /// with the fingerprint in its URL.
     pub fn shown(&self) -> Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
         let key = PrivatePkcs8KeyDer::from(self.key.serialized_der().to_vec());
         Some((vec![self.certificate.clone()?, self.ca.clone()], key.into()))

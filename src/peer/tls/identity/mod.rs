@@ -2,30 +2,29 @@
 //!
 //! ```text
 //! data-dir/tls  0700
-//!   member.key  made here, never leaves the board       member.crt  the CA's certificate for this member's key
-//!   ca.crt      the cluster's CA certificate            ca.key      the CA key; all voters hold it, so that any can admit boards
+//!   member.key      created here, never leaves the board
+//!   member.crt      the CA's certificate for this key, followed by handovers after a renewal (see `handover`)
+//!   ca.crt          the cluster's CA certificate
+//!   ca.key          the CA key; all voters hold it, so that any of them can admit boards
+//!   former-ca.crt   the CA certificate from before a recovery that created a new CA
 //!
-//!   former-ca.crt               the CA certificate from before a recovery that made a new CA
-//!
-//!   client.key, client.crt      for clients by https: see `listener`; and `https_signer` for a CA that signs only those
-//!
-//!   next.key, next.crt          while the key is renewed: see `renewal`; and see `handover` for what follows the first certificate
-//!                               in member.crt from then on
+//!   client.key, client.crt      for serving HTTPS: see `listener`, and `https_signer` for a separate HTTPS CA
+//!   next.key, next.crt          exist during a key renewal: see `renewal`
 //!
 //!   make --> a key --.-- found --> a new CA, and a certificate from it              (the founder)
-//!                    '-- keep ---> the answer of a member: ca.crt, member.crt       (all others)
+//!                    '-- keep ---> ca.crt and member.crt from a join response       (all others)
 //! ```
 //!
-//! - All files are PEM, 0600, and written atomically: a temporary file, synced, renamed, then the folder synced. An interrupted
-//!   step is simply done again.
-//! - Certificates do not expire. They have one name, `member.solder.internal`, and the same with the member's id before it. A
-//!   member is known by the hash of its public key, which is in the member table, and not by a host or a date. So removing a
-//!   member means removing it from that table.
-//! - The certificate proves that a key was admitted, and as which member. Members with an older table rely on it for members that
-//!   they do not know yet. Otherwise a removed board could come back under an unused id. (A removed voter still can: with the CA
-//!   key it can pose as any member that a table does not have.)
+//! - All files are PEM with mode 0600. They are written atomically: write a temporary file, sync it, rename it, and
+//!   sync the directory. An interrupted step is simply repeated.
+//! - Certificates never expire. Each has two names: `member.solder.internal`, and that name prefixed with the member's
+//!   ID. A member is identified by the hash of its public key in the member table, not by a host or a date. So removing
+//!   a member from that table revokes it.
+//! - The certificate proves that a key was admitted, and under which ID. Members with a stale table rely on it to
+//!   authenticate members that they do not know yet. Otherwise a removed board could return under an unused ID. A
+//!   removed voter still can, because the CA key lets it impersonate any member that is missing from a table.
 //!
-//! Not here: clocks, and which member may hold which file.
+//! This module does not use clocks, and does not decide which member may hold which file.
 
 mod certificates;
 mod copy;
@@ -56,7 +55,7 @@ pub use self::{copy::CaCopy, listener::ListenerTls, renewal::NextKey};
 /// SHA-256 of a public key (SubjectPublicKeyInfo, DER).
 pub(super) type KeyHash = [u8; 32];
 
-/// See the module.
+/// A board's key directory, loaded into memory: its key, its certificate, and the CA certificates and keys that it has.
 pub struct BoardTls {
     folder: Folder,
     key: KeyPair,
@@ -75,8 +74,8 @@ const CA_KEY: &str = "ca.key";
 const FORMER_CA_CERTIFICATE: &str = "former-ca.crt";
 
 impl BoardTls {
-    /// Opens the keys in `folder`. `None`: no key was made there yet. Errors, here and below: one line that names the file and
-    /// says what to do.
+    /// Loads the keys in `folder`. Returns `None` if it has no key yet. All errors of this type are one line that names
+    /// the file and says what to do.
     pub fn open(folder: &Path) -> Result<Option<BoardTls>, String> {
         // Another thread may be renewing the key, between two steps. So a failed read is tried again.
         BoardTls::read(folder).or_else(|_| BoardTls::read(folder))
@@ -159,12 +158,12 @@ impl BoardTls {
         self.certificate.is_some()
     }
 
-    /// Has it the CA key, and that for https if there is one?
+    /// Whether this board has the CA key, and also the HTTPS CA key if there is a separate CA.
     pub fn has_ca_key(&self) -> bool {
         self.ca.is_some() && self.ca_key.is_some() && self.https_signer().is_some()
     }
 
-    /// A secret that only this board can make, and always the same, as long as it keeps its key.
+    /// Derives a secret from this board's private key. The result is stable until the key is renewed.
     pub fn secret(&self, purpose: &[u8]) -> [u8; 16] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.key.serialized_der());
         let mut secret = [0; 16];
@@ -213,14 +212,15 @@ impl BoardTls {
         Ok(())
     }
 
-    /// The same for a board of a cluster that another board founded, when no member is left that could admit boards: the old CA's
-    /// certificates no longer count. An interrupted attempt is continued by calling this again.
+    /// Like `found`, but for a board whose cluster was founded by another board and has no member left that can admit
+    /// boards. If this board lacks the CA key, it creates a new CA, which invalidates the old certificates. Call it
+    /// again to resume after an interruption.
     pub fn found_anew(&mut self) -> Result<(), String> {
         if self.ca.is_none() || self.ca_key.is_none() {
             self.ca.iter().try_for_each(|ca| self.folder.keep_certificate(FORMER_CA_CERTIFICATE, ca))?;
             self.forget()?;
         } else if !self.has_ca_key() {
-            // No member is left that has the key for https.
+            // No remaining member has the HTTPS CA key.
             HttpsSigner::remove(&self.folder)?;
             self.https = None;
         }
@@ -242,8 +242,8 @@ impl BoardTls {
         Signer { ca, key }.sign(public_key, member)
     }
 
-    /// Checks and keeps the certificates (DER) that a joining board was given. Removes those of another CA: their data is gone
-    /// already.
+    /// Verifies and stores the certificates (DER) that a joining board received. Deletes any files of a different CA,
+    /// because the data of that cluster is already deleted.
     pub fn keep(&mut self, ca: &[u8], certificate: &[u8]) -> Result<(), String> {
         let (ca, certificate) =
             (CertificateDer::from(ca.to_vec()), CertificateDer::from(certificate.to_vec()));
@@ -259,7 +259,7 @@ impl BoardTls {
         Ok(())
     }
 
-    /// Removes what came from a CA, in an order in which the remaining files always fit each other.
+    /// Deletes all files that came from a CA. The order keeps the remaining files consistent after an interruption.
     fn forget(&mut self) -> Result<(), String> {
         for name in [MEMBER_CERTIFICATE, CA_KEY, CA_CERTIFICATE] {
             self.folder.remove(name)?;
@@ -275,7 +275,7 @@ impl BoardTls {
         self.ca_key.as_ref().filter(|_| self.has_ca_key()).map(|key| Bytes::from(key.serialized_der()))
     }
 
-    /// Keeps the CA key that another voter sent, once it was checked against `ca.crt`.
+    /// Verifies a CA key from another voter against `ca.crt`, and stores it.
     pub fn keep_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
         let ca = self.ca.as_ref().ok_or("this board has no CA certificate to check the key against")?;
         let key = certificates::read_key(key)
@@ -305,7 +305,8 @@ mod tests {
 
     use super::*;
 
-    /// Wherever it is interrupted, calling it again leaves a CA and a certificate of it; and only then is the CA a new one.
+    /// After an interruption at any step, `found_anew` ends with a CA and a matching certificate. It creates a new CA
+    /// only if the CA key is missing.
     #[test]
     fn a_new_ca_replaces_the_old_one() {
         let dir = tempfile::TempDir::new().expect("room");

@@ -1,9 +1,9 @@
-//! Renews a board's key on disk. After each step, and after a power cut behind any of them, the folder has one key with a
-//! matching certificate.
+//! Renews a board's key on disk. After a power cut at any step, the directory still has a key with a matching
+//! certificate.
 //!
 //! ```text
 //!   next.key                        the new key                            if left behind, overwritten or removed
-//!   next.crt                        its certificate, and the handovers     the same
+//!   next.crt                        its certificate, and the handovers     if left behind, overwritten or removed
 //!   next.key  becomes  member.key   from here on the new key is used       the next start continues (`settle`)
 //!   next.crt  becomes  member.crt
 //! ```
@@ -37,7 +37,7 @@ impl NextKey {
 impl BoardTls {
     /// Opens `folder` and makes a key that is to replace the current one.
     pub fn begin_renewal(folder: &Path) -> Result<(BoardTls, NextKey), String> {
-        // The last renewal may be incomplete, if the disk refused a step.
+        // The previous renewal may be incomplete after a disk error.
         BoardTls::settle(folder)?;
         let board = BoardTls::open(folder)?.ok_or("this board has no key that could be renewed")?;
         let key = certificates::new_key()?;
@@ -46,8 +46,8 @@ impl BoardTls {
         Ok((board, NextKey(key)))
     }
 
-    /// Makes `next` this board's key. `certificate` (DER) must certify it for a member. On errors nothing has changed, unless the
-    /// disk failed in the second half: then the next start continues.
+    /// Makes `next` this board's key. `certificate` (DER) must be a member certificate for it. An error changes
+    /// nothing, unless the disk failed after the key was renamed. In that case the next start completes the renewal.
     pub fn renew(&mut self, next: NextKey, certificate: &[u8]) -> Result<(), String> {
         let ca = self.ca.as_ref().ok_or("this board has no CA certificate")?;
         let (certificate, public_key) = (CertificateDer::from(certificate.to_vec()), next.public_key());
@@ -67,8 +67,8 @@ impl BoardTls {
         Ok(())
     }
 
-    /// Completes a renewal that a power cut has interrupted. Must be called only by the process that owns the folder, and by one
-    /// thread.
+    /// Completes a renewal that a power cut interrupted. Only the process that owns the directory may call this, from
+    /// one thread at a time.
     pub fn settle(folder: &Path) -> Result<(), String> {
         let folder = Folder::new(folder);
         if !folder.has(NEXT_KEY) && !folder.has(NEXT_CERTIFICATE) {
@@ -82,10 +82,10 @@ impl BoardTls {
     }
 }
 
-/// The certificates of the current key, if they do not have their final name yet.
+/// Returns the chain in `next.crt` if it belongs to the current key, which means that only its rename is missing.
 pub(super) fn of_key(folder: &Folder) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
     let Some(key) = folder.key(MEMBER_KEY)? else { return Ok(None) };
-    // An unreadable file was interrupted before it was used.
+    // An unreadable file is from an interrupted write, and was never used.
     let Ok(Some(chain)) = folder.certificates(NEXT_CERTIFICATE) else { return Ok(None) };
     let is_of = chain.first().is_some_and(|certificate| certificates::is_for(certificate, &key));
     Ok(is_of.then_some(chain))
