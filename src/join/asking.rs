@@ -1,13 +1,13 @@
-//! Asks members to admit this board: one after the other, including those that other members name.
+//! Sends join requests to candidate members, one at a time. Members may redirect to others, which are tried too.
 //!
 //! ```text
-//!   places --connect, the next as well after a moment--> the first that connects is asked
-//!                 |                                       welcome, or refused for good: done
-//!                 '-- failed: noted                       later, or ask others: the next
+//!   candidates --connect; start the next after STAGGER--> the first to connect gets the join request
+//!                 |                                         Welcome or Refused: done
+//!                 '-- failed: record the error              Later or Elsewhere: try the next candidate
 //! ```
 //!
 //! - A dead member delays the search by `STAGGER`, not by a whole connect timeout.
-//! - Only one member is asked at a time: two members that admit the same board at once would get in each other's way.
+//! - Only one join request is in flight, because two members that admit the same board concurrently would conflict.
 
 use std::{
     collections::VecDeque,
@@ -28,26 +28,26 @@ use crate::{
     types::{Command, MemberRow, NodeId},
 };
 
-/// Time for a member to answer, admission included: it waits for the log, and perhaps for boards that asked before this one.
+/// Timeout for a member's response. The member waits for a Raft commit, and possibly for boards that asked earlier.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
-/// The next place is tried as well after this time: longer than a connection takes that succeeds.
+/// Delay before the next candidate is tried in parallel. It is longer than a successful connect takes.
 const STAGGER: Duration = Duration::from_millis(250);
 
-/// Members name other members, which name more: enough for a cluster, and bounded.
+/// The most candidates in one search. It bounds chains of redirects, and is enough for a cluster.
 const ASKED_MAX: usize = 64;
 
-/// Members to remember as places to look: the first that answers names the others.
+/// The most member URLs to keep as hints. A few are enough, because the first member that responds lists the others.
 const HINTS_MAX: usize = 16;
 
-/// Reached when members send boards to each other, and none of them can sign a certificate.
+/// The error if members redirect to each other and none of them can sign a certificate.
 const NO_KEY: &str = "no reachable voter has the CA key";
 
-/// Where a member may be.
+/// A candidate URL at which a member may be listening.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) url: PeerUrl,
-    /// The URL was guessed, not given: failing to connect there is not worth a message.
+    /// The URL was guessed, not given. A failure to connect to it is not reported to the user.
     pub(super) is_guess: bool,
 }
 
@@ -61,16 +61,16 @@ impl Place {
     }
 }
 
-/// No member admits this board now.
+/// The errors collected by a search in which no member admitted this board.
 #[derive(Debug, Default)]
 pub(super) struct Nobody {
     /// One line for each member that cannot be reached, or may admit the board later.
     pub(super) troubles: Vec<String>,
     /// Errors of guessed peers that do not trust this board: they may belong to other clusters.
     pub(super) strangers: Vec<String>,
-    /// The first error of a named peer that does not trust this board. The peer may be an impostor, or a member that lags behind.
+    /// The first trust error of a peer whose URL was given. The peer may be an impostor, or a member that lags behind.
     pub(super) distrust: Option<String>,
-    /// A member has named others to ask.
+    /// A member redirected this board to other members.
     is_sent_on: bool,
     /// A member may admit the board later.
     may_later: bool,
@@ -78,7 +78,7 @@ pub(super) struct Nobody {
 
 type Connecting<'a> = LocalBoxFuture<'a, (Place, Result<Reached, JoinError>)>;
 
-/// One search through the known places.
+/// The state of one pass over the candidates.
 struct Search<'a> {
     newcomer: &'a Newcomer<'a>,
     joiner: &'a Joiner,
@@ -91,8 +91,8 @@ struct Search<'a> {
 }
 
 impl Joining<'_> {
-    /// Asks one place after the other until a member admits this board. Errors: a member that speaks for the cluster has refused
-    /// it for good.
+    /// Tries the candidates in turn until a member admits this board. The outer error means that an authenticated
+    /// member rejected the board permanently.
     pub(super) async fn ask(
         &self,
         places: Vec<Place>,
@@ -132,7 +132,7 @@ impl Joining<'_> {
 }
 
 impl Search<'_> {
-    /// Returns false if all were tried.
+    /// Starts connecting to the next untried candidate. Returns false if none is left.
     fn connect_next(&mut self) -> bool {
         while let Some(place) = self.ahead.pop_front().filter(|_| self.tried.len() < ASKED_MAX) {
             if !self.tried.contains(&place.url) {
@@ -148,7 +148,7 @@ impl Search<'_> {
         false
     }
 
-    /// `None`: go on with the other places.
+    /// Sends the join request. Returns `None` if the search should continue with other candidates.
     async fn ask(&mut self, place: &Place, reached: Reached) -> Result<Option<Begun>, String> {
         let url = &place.url;
         let Some(request) = self.request(&reached) else {
@@ -181,7 +181,7 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// The request names this board's address as the reached member sees it.
+    /// Builds the join request, with this board's address as the connected member sees it.
     fn request(&self, reached: &Reached) -> Option<JoinRequest> {
         let newcomer = self.newcomer;
         let seen = reached.seen_as().filter(|address| !address.is_loopback() && can_be_told(address));
@@ -213,7 +213,7 @@ impl Nobody {
         }
     }
 
-    /// Everything that was in the way, in one line. Empty if there was no place to ask.
+    /// Joins all errors into one line. The line is empty if there were no candidates.
     pub(super) fn explain(self) -> String {
         let is_in_circles = self.is_sent_on && !self.may_later;
         let keyless = is_in_circles.then(|| NO_KEY.to_owned());
@@ -222,7 +222,7 @@ impl Nobody {
     }
 }
 
-/// The member that has admitted this board, and some others.
+/// Returns the peer URLs of the member that admitted this board and of some other members.
 fn hints(by: &PeerUrl, list: &MemberList, me: NodeId) -> Vec<PeerUrl> {
     let others = list.members.iter().filter(|entry| entry.id != me);
     let rows = others.filter_map(|entry| MemberRow::decode(&entry.row).ok());

@@ -1,8 +1,8 @@
-//! Listens for members that try to reach this board.
+//! Finds members by listening for their connection attempts.
 //!
-//! The first board of a cluster may lose its data, and the invitation that it made names only itself. But the other members know
-//! its address and keep connecting to it; their own addresses then lead back to them. An address proves nothing: it is asked like
-//! any other place, and must prove that it knows the invitation's secret.
+//! The first board of a cluster may lose its data, and the invitation that it created names only itself. The other
+//! members still know its address and keep connecting to it, which reveals their addresses. These addresses are not
+//! trusted: like any other candidate, each must prove that it knows the invitation's secret.
 
 use std::{
     io,
@@ -19,7 +19,8 @@ use crate::{
 /// A cluster has fewer voters than this, so more callers do not help.
 const CALLERS_MAX: usize = 16;
 
-/// Listens until this board serves peers itself. Dropping it frees the port.
+/// Records the source addresses of incoming connections until this board serves peers itself. Dropping it frees the
+/// port.
 #[derive(Default)]
 pub(super) struct Callers {
     listeners: Vec<TcpListener>,
@@ -28,7 +29,7 @@ pub(super) struct Callers {
 }
 
 impl Callers {
-    /// Listens where peers connect. A port that is taken is left out.
+    /// Binds the peer listen addresses. Skips any address whose port is in use.
     pub(super) fn hear(reach: &Reach) -> Callers {
         let hear = |url: &PeerUrl| {
             let heard = url.host.parse().map_err(io::Error::other).and_then(|host| {
@@ -48,7 +49,8 @@ impl Callers {
         is_heard && url.host.parse().is_ok_and(|address: IpAddr| is_own_address(address))
     }
 
-    /// The callers so far, assuming that they listen on the same port as this board. Closes their connections.
+    /// Accepts and closes pending connections, and returns all callers so far as candidates. Assumes that they listen
+    /// on the same port as this board.
     pub(super) fn places(&mut self) -> Vec<Place> {
         for listener in &self.listeners {
             while let Ok((_, from)) = listener.accept() {

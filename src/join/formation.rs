@@ -1,5 +1,6 @@
-//! What the board that founds a cluster must remember until the others can join: a file beside its keys, kept from before the
-//! cluster exists until the cluster's own data holds it.
+//! Persists the discovery token and secret on the board that founds a cluster, so that other boards can join after it
+//! restarts. The file is next to the board's keys. It is written before the cluster exists, and deleted once the token
+//! is in the store.
 
 use std::{fs, path::Path};
 
@@ -13,7 +14,7 @@ use crate::{
 
 const FILE: &str = "formation.toml";
 
-/// What boards must prove that join while the cluster forms.
+/// The parameters of a cluster that is being founded, and the secret that joining boards must prove they know.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Founding {
     pub formation: Formation,
@@ -28,7 +29,8 @@ struct Written {
 }
 
 impl Founding {
-    /// `None`: this board founds no cluster. Errors, here and below, are one line that names the file.
+    /// Returns `None` if this board is not founding a cluster. All errors of this type are one line that names the
+    /// file.
     pub fn read(
         folder: &Path,
         tls: &BoardTls,
@@ -53,7 +55,7 @@ impl Founding {
         file::keep(folder, FILE, &Written { token: token.clone(), secret: hex(self.secret), size: *size })
     }
 
-    /// Called once the cluster's data holds it. A file that cannot be removed is removed at the next start.
+    /// Deletes the file once the token is in the store. If that fails, the next start tries again.
     pub fn forget(folder: &Path) {
         if let Err(error) = unless_missing(fs::remove_file(folder.join(FILE))) {
             log::warn!("{} cannot be removed: {error}", folder.join(FILE).display());

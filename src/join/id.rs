@@ -1,5 +1,5 @@
-//! The id under which a board registers with a discovery service. Only a board that knows the secret of the URL can make one. A
-//! client that knows just the token can register too, but is counted as a stranger (see `turn`).
+//! The ID under which a board registers with a discovery service. Creating a valid ID requires the URL's secret. A
+//! client that knows only the token can register too, but counts as a stranger (see `turn`).
 //!
 //! ```text
 //!   id  = key mac, in hexadecimal       24 bytes
@@ -30,7 +30,7 @@ pub fn id_of(secret: &[u8; SECRET_BYTES], token: &str, key_hash: &[u8]) -> Strin
 pub(super) fn is_of_secret(secret: &[u8; SECRET_BYTES], token: &str, id: &str) -> bool {
     let Some(bytes) = from_hex::<{ KEY_BYTES + MAC_BYTES }>(id) else { return false };
     let (key, told) = bytes.split_first_chunk::<KEY_BYTES>().expect("it is longer");
-    // Upper case is refused: it would make two ids of one.
+    // Reject upper case, or one key would have several valid IDs.
     mac(secret, token, key) == *told && !id.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 

@@ -7,28 +7,28 @@
 //!                |                 (registrations made without the secret do not count)
 //!                |              URL of members: any of them admits this board
 //!                +------------> certificate and id --> an empty store, which the leader fills
-//!   data    --> none of this: the URL only says where members may be found again
+//!   data    --> no join: the URL only gives hints for finding members
 //! ```
 //!
 //! | file | holds |
 //! |---|---|
-//! | `url` | what a URL says |
-//! | `service` | a discovery service, as a client sees it |
-//! | `id` | ids for registration: made with the secret, so others cannot forge them |
-//! | `turn` | what follows from the service's answer: which board founds, which ones ask others |
-//! | `newcomer` | the whole way from no data to an id |
-//! | `registering` | the part that uses a discovery service |
-//! | `asking` | members, asked one after the other |
-//! | `callers` | the addresses of members that try to reach a board which has lost its data |
-//! | `origin` | what a board remembers before it is a member |
-//! | `formation` | what the founder must remember until the cluster's data holds it |
+//! | `url` | parsing of join URLs |
+//! | `service` | the client for a discovery service |
+//! | `id` | registration IDs, derived from the secret so that others cannot forge them |
+//! | `turn` | the decision, from the list of registrations, whether to found the cluster or join it |
+//! | `newcomer` | the retry loop that runs until the board has a member ID |
+//! | `registering` | joining through a discovery service |
+//! | `asking` | join requests to candidate members |
+//! | `callers` | the addresses of members that try to reach a board that has lost its data |
+//! | `origin` | the state that a board persists before it is a member |
+//! | `formation` | the state that the founder persists until it is in the store |
 //!
-//! - Joining can be interrupted anywhere and started again: the key is made first and identifies the board, so it never joins as
-//!   two members.
-//! - Temporary trouble is waited out, with a log line now and then. Permanent trouble ends the join, with one line that says what
-//!   to do.
+//! - Joining can be interrupted at any point and restarted. The key is created first and identifies the board, so a
+//!   board never joins as two members.
+//! - Transient errors are retried, with an occasional warning. A permanent error ends the join with one line that says
+//!   what to do.
 //!
-//! Not here: how a secret is proven (`peer`), and which boards are admitted (`member`).
+//! The proof of the secret is in `peer`. The decision to admit a board is in `member`.
 
 mod asking;
 mod callers;

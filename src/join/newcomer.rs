@@ -1,4 +1,5 @@
-//! Takes a board from no data to an id. The part that uses a discovery service is in `registering`.
+//! The retry loop that gets a member ID for a board without data. Joining through a discovery service is in
+//! `registering`.
 
 use std::{
     path::Path,
@@ -20,7 +21,8 @@ use crate::{
     peer::{BoardTls, Joiner, PeerUrl},
 };
 
-/// Pauses between two attempts: short at first, so that boards that are switched on together form a cluster soon.
+/// The initial and the later retry delay. The first is short, so that boards that are powered on together form a
+/// cluster quickly.
 const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
 
 /// A board that wants to become a member.
@@ -32,13 +34,13 @@ pub struct Newcomer<'a> {
     pub reach: &'a Reach,
     pub client_urls: &'a [String],
     pub hardware: &'a Hardware,
-    /// The folder of its keys.
+    /// The directory that holds the board's keys.
     pub folder: &'a Path,
-    /// Called after each attempt with what the board waits for.
+    /// Called after each failed attempt with a description of what the board is waiting for.
     pub waits: &'a dyn Fn(&str),
 }
 
-/// How the new member starts.
+/// The result of a successful join: what the new member needs to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Begun {
     pub name: String,
@@ -48,7 +50,8 @@ pub struct Begun {
     pub hints: Vec<PeerUrl>,
 }
 
-/// Returns once this board has an id, and retries while that can help. Errors: one line that says what happened and what to do.
+/// Retries until this board has a member ID or hits a permanent error. The error is one line that says what happened
+/// and what to do.
 pub async fn begin(newcomer: Newcomer<'_>, tls: &mut BoardTls) -> Result<Begun, String> {
     let service = match &newcomer.url.way {
         Way::Service { hosts } => Some(Service::new(hosts, newcomer.url)),
@@ -76,7 +79,7 @@ pub async fn begin(newcomer: Newcomer<'_>, tls: &mut BoardTls) -> Result<Begun, 
     }
 }
 
-/// Empty in the first minute.
+/// Formats the time waited for a log message. Returns an empty string during the first minute.
 fn so_long(waited: Duration) -> String {
     match waited.as_secs() / 60 {
         0 => String::new(),
@@ -85,7 +88,7 @@ fn so_long(waited: Duration) -> String {
     }
 }
 
-/// A board that is joining.
+/// The state that is kept between join attempts.
 pub(super) struct Joining<'a> {
     pub(super) newcomer: &'a Newcomer<'a>,
     /// Set if the URL names a discovery service.
@@ -98,7 +101,7 @@ pub(super) struct Joining<'a> {
 /// The result of one attempt.
 pub(super) enum Round {
     Done(Begun),
-    /// What the board waits for, and a text about it.
+    /// The attempt must be retried. Holds what the board is waiting for, and an explanation for the user.
     Wait(Wait, String),
 }
 
@@ -111,7 +114,7 @@ pub(super) enum Wait {
     Members,
 }
 
-/// For the first board of a cluster that has lost its data and was given the invitation that it made itself.
+/// Advice for the first board of a cluster, if it has lost its data and was given its own invitation.
 const ONLY_HERE: &str = "the URL names only this board, which has no data: if its cluster has other members, one of them \
      usually connects within minutes; if none does, run `solder invite` on one of them, and use that URL here";
 
@@ -168,7 +171,7 @@ impl Joining<'_> {
         };
         let are_others_silent = nobody.troubles.is_empty() && nobody.strangers.is_empty();
         match nobody {
-            // While another member may still answer differently, one that does not trust this board is no reason to give up.
+            // A trust error is fatal only if no other candidate could still admit this board.
             Nobody { distrust: Some(why), .. } if are_others_silent => Err(why),
             nobody => {
                 let why = nobody.explain();

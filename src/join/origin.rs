@@ -1,4 +1,4 @@
-//! What a board remembers before it is a member: a file beside its key.
+//! The state that a board persists before it is a member, in a file next to its key.
 //!
 //! ```text
 //!   tls/origin.toml
@@ -7,12 +7,12 @@
 //!     others = ["hall=https://10.0.0.2:2380"]     the other boards that have registered
 //! ```
 //!
-//! - A card may be copied before its board is a member. The copy holds the same key, so the board that finds itself on other
-//!   hardware makes a new one. Two boards with one key would look like one to a discovery service, and both would found the
-//!   cluster.
-//! - The boards that have registered can still be found when the service is gone.
+//! - An SD card may be cloned before its board is a member. The clone has the same key, so a board that detects
+//!   different hardware creates a new key. Otherwise a discovery service would see both boards as one, and both would
+//!   found the cluster.
+//! - The list of other boards lets this board find them when the discovery service is unreachable.
 //!
-//! Not here: copies of members. A member's data is kept as it is, for it may have been moved to another board for good.
+//! A member's data is never deleted here, because it may have been moved to another board on purpose.
 
 use std::{
     fs::{self, File},
@@ -34,7 +34,7 @@ const FILE: &str = "origin.toml";
 /// The key that identifies a board: see `peer::identity`.
 const KEY_FILE: &str = "member.key";
 
-/// See the module.
+/// The contents of `origin.toml`: the hardware that created the key, and the board's discovery registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Origin {
@@ -46,8 +46,8 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// For a board without data: removes what another board has left there. Errors, here and below, are one line that names the
-    /// file.
+    /// Deletes the key directory if it was copied from another board. Only for a board without data. All errors of this
+    /// type are one line that names the file.
     pub fn of_blank(folder: &Path, hardware: &Hardware) -> Result<(), String> {
         let (kept, here) = (Origin::read(folder)?, mark(hardware));
         if kept.is_of_another(&here) {
@@ -60,8 +60,8 @@ impl Origin {
         Ok(())
     }
 
-    /// For a member: warns if its data has come from another board. Returns the URLs of the boards that registered with it.
-    /// Trouble with this file never stops a member.
+    /// Warns if a member's data came from another board, and returns the URLs of the other boards that registered.
+    /// Errors with this file never stop a member.
     pub fn of_member(folder: &Path, hardware: &Hardware) -> Vec<PeerUrl> {
         let kept = Origin::read(folder).unwrap_or_else(|why| {
             log::warn!("cannot tell whether this board's data was copied from another board: {why}");
@@ -84,7 +84,7 @@ impl Origin {
         places
     }
 
-    /// Opens the file, or writes it beside a key that is new or this board's own.
+    /// Reads the file, and records this board's hardware if it names none yet. The key must be new or this board's own.
     pub(super) fn open(folder: &Path, hardware: &Hardware) -> Result<Origin, String> {
         let kept = Origin::read(folder)?;
         if !kept.board.is_empty() {
@@ -95,7 +95,7 @@ impl Origin {
         Ok(origin)
     }
 
-    /// The token with which the board of this folder has registered. Empty if none is known.
+    /// Returns the discovery token that the board registered with, or an empty string if none is known.
     pub fn token(folder: &Path) -> String {
         Origin::read(folder).unwrap_or_default().token
     }
@@ -108,7 +108,7 @@ impl Origin {
         })
     }
 
-    /// False if the hardware of either board has no mark, because they cannot be compared then.
+    /// Whether the file was written on other hardware. Returns false if either hardware ID is unknown.
     fn is_of_another(&self, here: &str) -> bool {
         !self.board.is_empty() && !here.is_empty() && self.board != here
     }
@@ -121,7 +121,7 @@ impl Origin {
         self.token == token
     }
 
-    /// Notes that this board has registered itself, and which others have.
+    /// Persists that this board has registered, along with the other registered boards.
     pub(super) fn note(&mut self, folder: &Path, token: &str, others: &[&Board]) -> Result<(), String> {
         let line =
             |board: &&Board| board.urls.iter().map(|url| format!("{}={url}", board.name)).collect::<Vec<_>>();
@@ -147,8 +147,9 @@ impl Origin {
     }
 }
 
-/// Removes what was made on another board. It may be interrupted anywhere, so the key goes first, for this board must not use it,
-/// and the file that tells of the other board goes last.
+/// Deletes the files that another board created. This may be interrupted at any point, so the order matters. The key is
+/// deleted first, because this board must not use it. `origin.toml` is deleted last, because it marks the directory as
+/// a copy.
 fn clear(folder: &Path) -> io::Result<()> {
     unless_missing(fs::remove_file(folder.join(KEY_FILE)))?;
     File::open(folder)?.sync_all()?;
@@ -165,7 +166,7 @@ fn clear(folder: &Path) -> io::Result<()> {
     fs::remove_dir(folder)
 }
 
-/// The same for every port.
+/// Returns the hardware ID in hexadecimal. It does not depend on the peer port.
 fn mark(hardware: &Hardware) -> String {
     hex(hardware.mark(0))
 }
@@ -219,7 +220,7 @@ mod tests {
         Origin::of_member(&folder.join("missing"), &Hardware::called("here"));
     }
 
-    /// Wherever the power goes: as long as anything is left, it is known to be another board's, and the key is gone first.
+    /// After a power cut at any point, the remaining files are still marked as a copy. The key is deleted first.
     #[test]
     fn an_interrupted_clear_is_finished_later() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");

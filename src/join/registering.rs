@@ -1,6 +1,7 @@
-//! Joins by a discovery service: registers, then founds the cluster or asks the boards that have registered.
+//! Joins through a discovery service. The board registers, then either founds the cluster or sends join requests to the
+//! other registered boards.
 //!
-//! Not here: which board founds the cluster (`turn`), and how members are asked (`asking`).
+//! `turn` decides which board founds the cluster, and `asking` sends the join requests.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -42,7 +43,8 @@ impl Joining<'_> {
                 Err(error) => return self.without_service(error, tls).await,
             };
             match refused {
-                // Other boards were quicker and have filled the token: they can admit this one.
+                // A rejection matters only if the token still has a free slot. If other boards filled it first, they
+                // can admit this board.
                 Some(why) if turn(&registered, &id, tls.has_certificate()) == Turn::Register => {
                     let why = format!("{why}{}", besides(&registered.strangers));
                     return self.without_service(ServiceError::Useless(why), tls).await;
@@ -81,8 +83,8 @@ impl Joining<'_> {
         self.service.as_ref().expect("the URL names a service")
     }
 
-    /// The registration is noted before it is sent, since the power may fail in between. If the service already holds this id and
-    /// this board had not registered before, another board has made it, and the note is undone.
+    /// Persists the registration before sending it, because the power may fail in between. If the service already has
+    /// this ID and this is the board's first attempt, another board registered it, and the record is rolled back.
     async fn register(
         &mut self,
         registered: &Registered,
@@ -101,14 +103,15 @@ impl Joining<'_> {
         Ok(Ok(()))
     }
 
-    /// Notes that this board has registered itself, and which others have.
+    /// Persists that this board has registered, along with the other registered boards.
     fn note(&mut self, registered: &Registered, id: &str) -> Result<(), String> {
         let others: Vec<&Board> = registered.boards.iter().filter(|board| board.id != id).collect();
         self.origin.note(self.newcomer.folder, &self.newcomer.url.token, &others)
     }
 
-    /// A registration under this board's id must have been made by this board: two boards that each took themselves for the first
-    /// would found two clusters. A registration whose answer was lost is recognized by its address.
+    /// Checks that this board itself made the registration under its ID. Otherwise two boards could each consider
+    /// themselves first and found two clusters. If the response to the registration was lost, the address identifies
+    /// it.
     async fn check_own(&mut self, registered: &Registered, id: &str) -> Result<(), String> {
         let Some(own) = registered.boards.iter().find(|board| board.id == id) else { return Ok(()) };
         let is_ours = self.origin.has_registered(&self.newcomer.url.token)
@@ -124,8 +127,9 @@ impl Joining<'_> {
         ))
     }
 
-    /// Where the registered boards may be: at the URLs that they gave, while addresses stay the same; on the hosts of the URL,
-    /// which may be theirs; and at their names. The secret proves that the right one answers.
+    /// Returns candidate URLs for the registered boards: the URLs that they registered (which may be stale), the hosts
+    /// of the discovery URL, and their host names. Guessing is safe, because a candidate must prove that it knows the
+    /// secret.
     fn places(&self, others: &[Board]) -> Vec<Place> {
         let urls = || others.iter().flat_map(|board| &board.urls).filter(|url| url.is_tls);
         let hosts = self.newcomer.url.member_hosts();
@@ -136,8 +140,8 @@ impl Joining<'_> {
         urls().cloned().map(Place::told).chain(hosts.into_iter().chain(by_name).map(Place::guessed)).collect()
     }
 
-    /// Members admit boards without the service: those that it has named before, or members on the hosts of the URL. While one of
-    /// them may still admit this board, the service's refusal is not final.
+    /// Tries to join after the service failed, using the boards that it listed earlier and the hosts of the discovery
+    /// URL. The service's error is not fatal while any of them may still admit this board.
     async fn without_service(&mut self, error: ServiceError, tls: &mut BoardTls) -> Result<Round, String> {
         let others = self.origin.others(&self.newcomer.url.token);
         let nobody = match self.ask(self.places(&others), tls).await? {
@@ -163,7 +167,8 @@ impl Joining<'_> {
         if is_final { Err(why) } else { Ok(Round::Wait(Wait::Service, why)) }
     }
 
-    /// No member admits this board. Until a second board has joined, only the founder can.
+    /// Explains why no member has admitted this board yet. Until a second board has joined, only the founder can admit
+    /// it.
     async fn waiting_for(&self, founder: Option<&Board>, why: String) -> Round {
         let Some(founder) = founder else { return Round::Wait(Wait::Members, why) };
         let name = &founder.name;
@@ -183,8 +188,8 @@ impl Joining<'_> {
         Round::Wait(Wait::Founder, text)
     }
 
-    /// This board's URLs as the service's host would see them. A host on this very machine would see loopback, so that is
-    /// replaced.
+    /// Returns this board's URLs as the service's host would see them. If the service runs on this machine, the outward
+    /// address replaces loopback.
     async fn urls_for_service(&self) -> Option<Vec<String>> {
         let reach = self.newcomer.reach;
         for host in self.service().hosts {
@@ -215,7 +220,7 @@ impl Joining<'_> {
     }
 }
 
-/// A text to append to an error. Empty if there are no strangers.
+/// Returns a note about strangers to append to an error, or an empty string if there are none.
 fn besides(strangers: &[Board]) -> String {
     match strangers.len() {
         0 => String::new(),
@@ -226,7 +231,7 @@ fn besides(strangers: &[Board]) -> String {
     }
 }
 
-/// Why this board, which registered first with its secret, does not found the cluster yet.
+/// Explains why this board does not found the cluster yet, although it was the first to register with its secret.
 fn doubt(registered: &Registered) -> String {
     let Registered { size, boards, strangers } = registered;
     let way = match registered.needed() {

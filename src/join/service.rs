@@ -1,8 +1,8 @@
-//! Client of a discovery service: the little of etcd's v2 protocol that a joining board needs.
+//! The client for a discovery service. It implements the subset of etcd's v2 protocol that a joining board needs.
 //!
 //! ```text
 //!   GET /TOKEN/_config/size   how many boards form the cluster
-//!   GET /TOKEN                the registered boards, with the order in which the service took them
+//!   GET /TOKEN                the registered boards, with their registration order
 //!   PUT /TOKEN/ID             name=https://10.0.0.1:2380: registers this board, once; see `id`
 //! ```
 
@@ -16,31 +16,31 @@ use crate::{
     input::percent_encode,
 };
 
-/// If a host does not answer within this time, the next is asked.
+/// The timeout for one host, after which the next host is tried.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
-/// What etcd's protocol allows and Solder's service creates.
+/// The cluster sizes that etcd's protocol allows and Solder's service creates.
 const SIZES: std::ops::RangeInclusive<u32> = 1..=9;
 
 /// Error codes of etcd's v2 API.
 const KEY_NOT_FOUND: u32 = 100;
 const NODE_EXISTS: u32 = 105;
 
-/// One token of a service that any of the hosts may answer for.
+/// A client for one discovery token. Any of the hosts may serve the token.
 pub(super) struct Service<'a> {
     pub(super) hosts: &'a [Endpoint],
     token: &'a str,
     secret: &'a [u8; SECRET_BYTES],
-    /// Index of the host that answered last, so that a dead one costs its timeout only once.
+    /// The index of the host that responded last, so that a dead host costs its timeout only once.
     answers: Cell<usize>,
 }
 
-/// Why a service did not help.
+/// A failed request to the discovery service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ServiceError {
     /// A retry may help.
     Unreachable(String),
-    /// A retry does not help: one line that says what to do.
+    /// A permanent error, as one line that says what to do.
     Useless(String),
 }
 
@@ -69,7 +69,7 @@ struct Trouble {
 }
 
 impl<'a> Service<'a> {
-    /// A service at these hosts, which `url` names.
+    /// Creates a client for the token of `url` at these hosts.
     pub(super) fn new(hosts: &'a [Endpoint], url: &'a JoinUrl) -> Service<'a> {
         Service { hosts, token: &url.token, secret: &url.secret, answers: Cell::new(0) }
     }
@@ -107,7 +107,8 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// Asks the hosts in turn. One that does not know the token may be another service, so the next is asked too.
+    /// Sends the request to each host in turn. A host that does not know the token may be a different service, so the
+    /// next host is tried too.
     async fn ask(&self, method: &str, path: &str, body: &str) -> Result<PlainAnswer, ServiceError> {
         let path = format!("/{}{path}", self.token);
         let request =
@@ -121,7 +122,8 @@ impl<'a> Service<'a> {
                     troubles.push(format!("{host} answered {}", answer.status));
                 }
                 Ok(answer) if is_ignorant(&answer) => {
-                    // A discovery service that does not know the token tells more than a host that is no discovery service.
+                    // Prefer "unknown token" to the response of a host that is not a discovery service: it is more
+                    // informative.
                     let says_more = trouble(&answer).code == KEY_NOT_FOUND;
                     ignorant = ignorant.filter(|_| !says_more).or(Some(answer));
                 }
@@ -132,7 +134,7 @@ impl<'a> Service<'a> {
                 Err(trouble) => troubles.push(trouble),
             }
         }
-        // A host that was not reached may know the token.
+        // An unreachable host may know the token, so the error is not permanent.
         ignorant.filter(|_| troubles.is_empty()).ok_or_else(|| ServiceError::Unreachable(troubles.join("; ")))
     }
 
@@ -156,7 +158,7 @@ impl<'a> Service<'a> {
     }
 }
 
-/// True if the answer knows nothing of this token, or of discovery.
+/// Whether the response shows that the host does not know the token, or is not a discovery service.
 fn is_ignorant(answer: &PlainAnswer) -> bool {
     match answer.status {
         200 | 201 => serde_json::from_slice::<Answer>(&answer.body).is_err(),
@@ -168,7 +170,8 @@ fn trouble(answer: &PlainAnswer) -> Trouble {
     serde_json::from_slice(&answer.body).unwrap_or_default()
 }
 
-/// Sorted by the index at which the service took them, in whatever order it lists them: all boards must agree on the first.
+/// Returns the boards in registration order, whatever order the service lists them in. All boards must agree on the
+/// first.
 fn boards(token: Node) -> Vec<Board> {
     let mut nodes = token.nodes;
     nodes.sort_by_key(|node| node.created_index);
@@ -193,7 +196,7 @@ mod tests {
 
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
-    /// A host that gives every request this answer, or closes the connection.
+    /// Starts a server that sends this response to every request. With `None`, it closes the connection instead.
     fn host(answer: Option<(&'static str, &'static str)>) -> Endpoint {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it listens");
@@ -214,8 +217,7 @@ mod tests {
         address.to_string().parse().expect("an endpoint")
     }
 
-    /// In any order of the hosts: the one that knows the token is used, and "unknown token" counts only if no other host may know
-    /// it.
+    /// The order of the hosts does not matter. "Unknown token" is reported only if no other host may know the token.
     #[test]
     fn the_host_that_knows_the_token_is_used() {
         let knows = host(Some(("200 OK", r#"{"action":"get","node":{"key":"/T","value":"3"}}"#)));

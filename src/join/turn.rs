@@ -1,29 +1,29 @@
-//! Decides what a board without an id does next, from what a discovery service lists.
+//! Decides a joining board's next step from the registrations that a discovery service lists.
 //!
-//! - One token makes one cluster. Only the board that the service took first founds it. What the service took never changes, so
-//!   every board gets the same answer at any time.
-//! - A founder that has lost its data does not found the cluster again, for others may have joined it since.
-//! - Registrations made without the secret of the URL are strangers: clients that know only the token, or real etcd members. But
-//!   they may also be the cluster's own boards, and this one was given another URL: beside strangers, one board alone founds
-//!   nothing.
+//! - One token creates one cluster, and only the board that registered first founds it. Registrations never change, so
+//!   all boards reach the same decision at any time.
+//! - A founder that has lost its data does not found the cluster again, because others may have joined it since.
+//! - A *stranger* is a registration made without the URL's secret, by a client that knows only the token or by a real
+//!   etcd member. Strangers may also be the cluster's real boards, if this board was given a different URL. So if there
+//!   are strangers, a single board never founds a cluster.
 //!
-//! Not here: how the service and members are asked. `tests/joining/simulation` runs this against the service's own rules, under faults.
+//! This module does no I/O. `tests/joining/simulation` runs it against the service's own logic, with injected faults.
 
 use super::{id::is_of_secret, url::SECRET_BYTES};
 use crate::peer::PeerUrl;
 
-/// What the service knows of the cluster that is being formed.
+/// The expected cluster size and the registrations for one token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registered {
     pub size: u32,
     /// In the order in which they registered; the first founds the cluster.
     pub boards: Vec<Board>,
-    /// Those that registered without knowing the secret.
+    /// Registrations that were made without the secret.
     pub strangers: Vec<Board>,
 }
 
 impl Registered {
-    /// What a service lists, sorted into boards with this secret and strangers.
+    /// Splits the listed registrations into boards that know this secret and strangers.
     pub fn new(
         size: u32,
         told: impl IntoIterator<Item = Board>,
@@ -64,19 +64,19 @@ impl Board {
 /// What the board does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Turn<'r> {
-    /// The token has room for this board.
+    /// The token has a free slot for this board.
     Register,
     /// This board registered first, so it founds the cluster.
     Found(&'r Board),
     /// This board registered first and has founded the cluster, but has lost its data.
     HasFounded,
-    /// This board is the first with its secret, but there are strangers and too few boards with this secret.
+    /// Wait: this board is the first with its secret, but there are strangers and too few boards with this secret.
     Doubt,
     /// Any of these boards may admit this one, once there is a cluster.
     Ask(Vec<&'r Board>),
 }
 
-/// The turn of the board `id`. `has_certificate`: it has been a member of a cluster.
+/// Returns the next step for the board `id`. `has_certificate` means that it has been a member of a cluster before.
 pub fn turn<'r>(registered: &'r Registered, id: &str, has_certificate: bool) -> Turn<'r> {
     let Registered { size, boards, .. } = registered;
     let is_in = boards.iter().any(|board| board.id == id);
@@ -133,7 +133,7 @@ mod tests {
                 Turn::Ask(_) => "asks",
             }
         };
-        // Strangers take no board's place.
+        // Strangers do not use up slots.
         assert_eq!(turn_of(1, &[], false), "registers");
         assert_eq!(turn_of(3, &["a", "c"], false), "registers");
         for (size, ids, what) in [

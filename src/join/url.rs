@@ -1,16 +1,16 @@
-//! The URL with which a board without data becomes a member.
+//! Parses the URL that a board without data uses to join a cluster.
 //!
 //! ```text
-//!   http://10.0.0.9:2379/0123456789abcdef0123456789abcdef#S            a discovery service and one of its tokens
-//!   https://10.0.0.1:2380,10.0.0.2:2380/join/89ab0123cdef4567#S.P      members of a cluster and one of its invitations
-//!   mdns                                                                this board only answers others that search by mDNS
-//!   mdns:///join/89ab0123cdef4567#S.P                                   an invitation, and its members are searched by mDNS
+//!   http://10.0.0.9:2379/0123456789abcdef0123456789abcdef#S         a discovery service and a token
+//!   https://10.0.0.1:2380,10.0.0.2:2380/join/89ab0123cdef4567#S.P   members of a cluster and an invitation
+//!   mdns                                                            no join: only announce this board by mDNS
+//!   mdns:///join/89ab0123cdef4567#S.P                               an invitation; members are found by mDNS
 //!
 //!   S  the secret, 128 bits in hexadecimal: never sent, only proven
 //!   P  SHA-256 of the cluster's CA certificate, in hexadecimal
 //! ```
 //!
-//! Like any fragment of a URL, the part behind `#` is never sent.
+//! As in any URL, the fragment after `#` is never sent.
 
 use crate::{
     client::Endpoint,
@@ -19,7 +19,7 @@ use crate::{
     types::{Bytes, from_hex},
 };
 
-/// Ports of URLs that name none.
+/// The default ports.
 const SERVICE_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
@@ -29,18 +29,19 @@ pub(super) const PIN_BYTES: usize = 32;
 /// A cluster has fewer voters than this, so more hosts do not help.
 const HOSTS_MAX: usize = 16;
 
-/// See the module. `Debug` leaves out the secret.
+/// A parsed discovery or invitation URL. `Debug` omits the secret.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 pub struct JoinUrl {
     pub way: Way,
     pub token: String,
     #[debug(skip)]
     pub secret: [u8; 16],
-    /// The URL has no secret of its own: the token serves as one, and every service on the way has seen it.
+    /// The URL has no secret, so the token is used as the secret. Every service that handled the token has seen it.
     #[debug(skip)]
     pub is_open: bool,
 }
 
+/// How a joining board finds the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Way {
     /// A discovery service, reached at any of these hosts. The cluster may not exist yet.
@@ -49,18 +50,18 @@ pub enum Way {
     Members { hosts: Vec<PeerUrl>, pin: Bytes },
     /// Any host in the local network that claims by mDNS to be a member.
     Neighbours { pin: Bytes },
-    /// No cluster to join: other boards in the local network find this one.
+    /// There is no cluster to join. The board only announces itself by mDNS.
     Here,
 }
 
 impl JoinUrl {
-    /// Tells whether the text is meant to be such a URL, valid or not.
+    /// Whether the text looks like a join URL, even an invalid one.
     pub fn is_meant(text: &str) -> bool {
         let plain = input::plain_url(text).to_ascii_lowercase();
         plain == "mdns" || ["http://", "https://", "mdns://"].iter().any(|scheme| plain.starts_with(scheme))
     }
 
-    /// Errors say what is wrong and how such a URL is made.
+    /// The error says what is wrong and how to get a valid URL.
     pub fn parse(text: &str) -> Result<JoinUrl, String> {
         let text = input::plain_url(text);
         if text.eq_ignore_ascii_case("mdns") {
@@ -89,7 +90,7 @@ impl JoinUrl {
         }
     }
 
-    /// Tells whether other boards in the local network should find a board with this URL.
+    /// Whether a board with this URL should announce itself by mDNS.
     pub fn is_for_neighbours(&self) -> bool {
         matches!(self.way, Way::Neighbours { .. } | Way::Here)
     }

@@ -1,4 +1,4 @@
-//! Publishes this board: through avahi where that runs, else by a responder of its own.
+//! Announces this board by mDNS: through avahi if it is running, otherwise with a built-in responder.
 
 use std::{cell::RefCell, time::Duration};
 
@@ -8,13 +8,14 @@ use log::Level;
 
 use super::{Service, avahi::Avahi, responder::Responder};
 
-/// Avahi stops for a moment during an upgrade. Two responders at the same time would take packets from each other.
+/// How long to wait for avahi to restart, as it does during an upgrade. Two responders would steal each other's
+/// packets.
 const RESTART_MAX: Duration = Duration::from_secs(10);
 
-/// The pause after a failure, which may last.
+/// The retry delay after a failure, which may be persistent.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// Lets boards in this network find a service, as long as it is polled.
+/// Announces the service on the local network for as long as the future is polled.
 pub async fn announce<T>(service: &Service) -> T {
     let (mut avahi, told) = (Avahi::default(), Told::default());
     loop {

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   EntryGroupNew --> AddService --> Commit --> established
-//!                         ^                 --> name collision: avahi names another, as "hall #2"
-//!                         +-- avahi has another host name, or was restarted
+//!                         ^                 --> name collision: avahi suggests another, such as "hall #2"
+//!                         +-- avahi's host name changed, or avahi restarted
 //! ```
 //!
 //! Avahi withdraws the service when this connection ends, so a board that crashes leaves nothing behind.
@@ -22,10 +22,10 @@ const GROUP: &str = "org.freedesktop.Avahi.EntryGroup";
 
 const NAME_TAKEN: &str = "org.freedesktop.Avahi.CollisionError";
 
-/// The pause if there is no bus: it may be restarting, or be installed later.
+/// The retry delay if D-Bus is unavailable. It may be restarting, or be installed later.
 const BUS_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// The most names that are tried. More boards with one name than a cluster has members are no accident.
+/// The most names to try after collisions. A cluster has fewer members, so more collisions are not accidental.
 const NAMES_MAX: usize = 100;
 
 /// On all interfaces, by IPv4 and IPv6.
@@ -43,14 +43,14 @@ pub(super) struct Avahi {
     pub(super) bus: Option<Bus>,
 }
 
-/// Why a service is not published by avahi.
+/// Why avahi does not publish the service, or no longer does.
 pub(super) struct Ended {
     pub(super) why: String,
     pub(super) was_published: bool,
 }
 
 impl Avahi {
-    /// Publishes a service for as long as avahi does.
+    /// Publishes the service, and returns when avahi stops or fails.
     pub(super) async fn publish(&mut self, service: &Service, told: &Told) -> Ended {
         let mut publishing = Publishing { service, name: service.name.clone(), was_published: false, told };
         let why = match self.try_publish(&mut publishing).await {
@@ -70,7 +70,7 @@ impl Avahi {
             let group = bus.call(of_server("EntryGroupNew"), Body::default()).await?.body().text()?;
             let ended = publishing.hold(bus, &group).await;
             if let Err(Error::Refused { .. }) = &ended {
-                // Otherwise its remains would exist beside this board's own responses.
+                // Free the group, or its leftover records would coexist with those of the built-in responder.
                 bus.call(of_group(&group, "Free"), Body::default()).await?;
             }
             ended?;
@@ -118,7 +118,7 @@ struct Publishing<'a> {
 }
 
 impl Publishing<'_> {
-    /// Keeps a group of records up to date. Ends when avahi does.
+    /// Keeps an entry group up to date. Returns when avahi exits or restarts.
     async fn hold(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
         if bus.call(of_server("GetState"), Body::default()).await?.body().u32()? == RUNNING {
             self.add(bus, group).await?;
@@ -133,7 +133,7 @@ impl Publishing<'_> {
             }
             let (mut body, is_group) = (signal.body(), signal.path == group);
             match body.u32()? {
-                // The records must lead to avahi's new host name.
+                // The records must point to avahi's new host name.
                 RUNNING if signal.interface == SERVER => self.add(bus, group).await?,
                 ESTABLISHED if is_group => {
                     self.was_published = true;
@@ -153,7 +153,7 @@ impl Publishing<'_> {
     async fn add(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
         for _ in 0..NAMES_MAX {
             bus.call(of_group(group, "Reset"), Body::default()).await?;
-            // Neither domain nor host: avahi uses its own, so this board claims no host name.
+            // Domain and host are empty, so avahi uses its own and this board claims no host name.
             let record = Body::default().i32(ALL).i32(ALL).u32(0).text(&self.name).text(SERVICE_TYPE);
             let record = record.text("").text("").u16(self.service.port).no_bytes();
             match bus.call(of_group(group, "AddService"), record).await {
@@ -184,7 +184,7 @@ pub(super) fn of_group<'a>(path: &'a str, name: &'a str) -> Method<'a> {
     Method { service: AVAHI, path, interface: GROUP, name }
 }
 
-/// The new owner of avahi's bus name. Empty: avahi has ended.
+/// Returns the new owner of avahi's bus name if the signal reports a change. An empty owner means that avahi exited.
 pub(super) fn new_owner(signal: &Message) -> Option<String> {
     let mut body = signal.body();
     let mut texts = || body.text().ok();

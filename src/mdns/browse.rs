@@ -1,4 +1,4 @@
-//! Finds members in the local network.
+//! Sends mDNS queries to find members and to resolve `.local` names.
 
 use std::{
     io,
@@ -12,7 +12,7 @@ use rustix::net::sockopt;
 use super::{GROUP_V4, GROUP_V6, PACKET_BYTES_MAX, PORT, words};
 use crate::signal::within;
 
-/// Boards answer at once; a slow Wi-Fi takes longer.
+/// How long to collect responses. Boards respond immediately, but slow Wi-Fi adds delay.
 const PATIENCE: Duration = Duration::from_millis(800);
 
 /// The most results: more than a cluster has members.
@@ -21,7 +21,7 @@ const FOUND_MAX: usize = 32;
 /// The most results with the same address, so that a single host cannot fill the list.
 const PORTS_MAX: usize = 2;
 
-/// Asks the networks of these addresses of this board, and returns the addresses that answer. Takes a moment.
+/// Queries for members from these local addresses, and returns those that respond within `PATIENCE`.
 pub async fn browse(from: &[IpAddr]) -> io::Result<Vec<SocketAddr>> {
     let socket = ask(from, &words::query()).await?;
     let mut found = Vec::new();
@@ -38,7 +38,8 @@ pub async fn browse(from: &[IpAddr]) -> io::Result<Vec<SocketAddr>> {
     Ok(found)
 }
 
-/// The addresses that a name such as `web.local` has in these networks. Takes a moment. Empty: there is none, or no network.
+/// Resolves a name such as `web.local` from these local addresses, waiting up to `PATIENCE`. The result is empty if the
+/// name is unknown or there is no network.
 pub async fn addresses_of(name: &str, from: &[IpAddr]) -> Vec<IpAddr> {
     let Ok(socket) = ask(from, &words::query_addresses(name)).await else { return Vec::new() };
     let mut found = Vec::new();
@@ -54,7 +55,7 @@ pub async fn addresses_of(name: &str, from: &[IpAddr]) -> Vec<IpAddr> {
     found
 }
 
-/// Passes answers on until one returns false, or `PATIENCE` is over.
+/// Passes each response to `take` until it returns false or `PATIENCE` has elapsed.
 async fn listen(socket: &Async<UdpSocket>, mut take: impl FnMut(&[u8], SocketAddr) -> bool) {
     let listening = async {
         let mut packet = vec![0; PACKET_BYTES_MAX];
@@ -65,8 +66,8 @@ async fn listen(socket: &Async<UdpSocket>, mut take: impl FnMut(&[u8], SocketAdd
     within(PATIENCE, listening).await;
 }
 
-/// Sends the question from each IPv4 address, or, if there is none, from the first IPv6 address: members answer on both, and
-/// one is enough. The source port is not 5353, so the answers come to this socket only (RFC 6762, 5.1).
+/// Sends the query from each IPv4 address, or from the first IPv6 address if there is none. Members respond on both, so
+/// one family is enough. The source port is not 5353, so responses go to this socket only (RFC 6762, 5.1).
 async fn ask(from: &[IpAddr], query: &[u8]) -> io::Result<Async<UdpSocket>> {
     let as_v4 = |address: &IpAddr| if let IpAddr::V4(address) = address { Some(*address) } else { None };
     let of_v4: Vec<Ipv4Addr> = from.iter().filter_map(as_v4).collect();
@@ -86,7 +87,7 @@ async fn ask(from: &[IpAddr], query: &[u8]) -> io::Result<Async<UdpSocket>> {
         }
         is_sent |= last.is_ok();
     }
-    // One network that is failing does not hide the others.
+    // Succeed if the query was sent on at least one network.
     if is_sent { Ok(socket) } else { last.map(|()| socket) }
 }
 

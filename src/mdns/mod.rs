@@ -1,19 +1,18 @@
-//! Multicast DNS: finds the boards in this network that claim to be members, without a known address or name.
+//! Multicast DNS: finds members on the local network without knowing their addresses or names.
 //!
 //! ```text
 //!   browse    "_solder._tcp.local?"  ==> 224.0.0.251:5353 ==>  avahi       <-- announce, by D-Bus
 //!             which port             <=======================  responder   <-- announce, where no avahi runs
 //! ```
 //!
-//! Names of services, as `web.local`, are shared (RFC 6762, 2): every board that serves them adds its own address, in each network the
-//! one that it has there.
+//! Service names such as `web.local` are shared records (RFC 6762, 2). Every board that provides the service adds its
+//! own address on each network.
 //!
-//! A machine has one responder, which owns its host name and the unicast packets to port 5353 (RFC 6762, 15.1). So a board
-//! publishes through an existing responder, and only a service: host names belong to the operator.
+//! A machine should have only one responder, which owns the host name and receives unicast packets to port 5353 (RFC
+//! 6762, 15.1). So Solder publishes through an existing responder if there is one. It publishes only a service there,
+//! because the host name belongs to the operator.
 //!
-//! The results are only hints, because any machine in the network can answer. The secret decides (`peer`).
-//!
-//! Not here: TLS, trust.
+//! Results are only hints, because any machine on the network can respond. Authentication is in `peer`.
 
 mod announce;
 mod avahi;
@@ -66,14 +65,14 @@ impl Service {
     }
 }
 
-/// A network of this board.
+/// A network that this board is attached to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Network {
-    /// The system's number of the network card.
+    /// The index of the network interface.
     pub card: u32,
     /// This board's address there.
     pub address: IpAddr,
-    /// The first bits of the address, which all hosts there share.
+    /// The length of the network prefix, in bits.
     pub prefix: u8,
 }
 

@@ -1,4 +1,4 @@
-//! Answers mDNS queries itself, where avahi does not run.
+//! The built-in mDNS responder, used when avahi is not running.
 
 use std::time::Duration;
 
@@ -6,15 +6,15 @@ use mdns_sd::{Error, IfKind, ServiceDaemon, ServiceInfo};
 
 use super::{SERVICE_TYPE, Service};
 
-/// The goodbye packet for each interface takes no longer, unless the board is busy.
+/// How long to wait for a goodbye packet to be sent on each interface. This is enough unless the board is busy.
 const GOODBYE_MAX: Duration = Duration::from_millis(100);
 
 /// A thread that answers queries until this is dropped.
 pub(super) struct Responder(ServiceDaemon);
 
 impl Responder {
-    /// Does not take names of other machines: the names of service and host are probed before they are used (RFC 6762, 8.1),
-    /// and changed if they are taken.
+    /// Starts the responder. It probes the service and host names before using them (RFC 6762, 8.1), and picks
+    /// different names if another machine has them.
     pub(super) fn start(service: &Service) -> Result<Responder, Error> {
         let (kind, host) = (format!("{SERVICE_TYPE}.local."), format!("{}.local.", service.host));
         let record =

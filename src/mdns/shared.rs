@@ -1,5 +1,5 @@
-//! Publishes names that several boards may have, each with its own addresses: through avahi where that runs, else by answering
-//! queries itself.
+//! Publishes names that several boards share, each with its own addresses. Uses avahi if it is running, and otherwise
+//! responds to queries directly.
 
 use std::{
     cell::RefCell,
@@ -25,32 +25,32 @@ use crate::{
     signal::{Signal, returning},
 };
 
-/// Other machines forget a board that has gone without a word after this time.
+/// The records' TTL. Caches forget a board after this time if it goes offline without a goodbye packet.
 const TTL_S: u32 = 10;
 
-/// The pause after a failure, which may last.
+/// The retry delay after a failure, which may be persistent.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// News are sent twice, because a packet may get lost (RFC 6762, 8.3).
+/// Announcements are sent twice, because a packet may be lost (RFC 6762, 8.3).
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
-/// Of DNS.
+/// DNS class and type codes.
 const CLASS_IN: u16 = 1;
 const TYPE_A: u16 = 1;
 const TYPE_AAAA: u16 = 28;
 
-/// Avahi's flags of a record that other machines may have as well: none.
+/// Avahi's flags for a shared record: none are set.
 const SHARED: u32 = 0;
 
 /// Avahi's limit for the records of a group (`entries-per-entry-group-max`).
 const RECORDS_MAX: usize = 32;
 
-/// What is published now.
+/// The names to publish, and the networks to publish them on.
 #[derive(Debug, Default)]
 pub struct SharedNames {
     wanted: RefCell<Wanted>,
     changed: Signal,
-    /// The names that the log says can be found.
+    /// The names whose publication has already been logged.
     logged: RefCell<BTreeSet<String>>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Wanted {
 }
 
 impl SharedNames {
-    /// Names as `web.local`.
+    /// Replaces the published names, such as `web.local`, and their networks.
     pub fn set(&self, names: BTreeSet<String>, networks: Vec<Network>) {
         let wanted = Wanted { names, networks };
         if *self.wanted.borrow() != wanted {
@@ -80,7 +80,7 @@ impl SharedNames {
         self.changed.raised().await;
     }
 
-    /// What is to be published; `None`: nothing.
+    /// Returns `None` if there is nothing to publish.
     fn get(&self) -> Option<Wanted> {
         Some(self.wanted()).filter(|wanted| !wanted.names.is_empty() && !wanted.networks.is_empty())
     }
@@ -98,7 +98,7 @@ impl SharedNames {
     }
 }
 
-/// Publishes as long as it is polled. Without names it does nothing.
+/// Publishes the names for as long as the future is polled. It is idle while there are no names.
 pub async fn publish_names<T>(names: &SharedNames) -> T {
     let (mut avahi, told) = (Avahi::default(), Told::default());
     loop {
@@ -109,7 +109,7 @@ pub async fn publish_names<T>(names: &SharedNames) -> T {
             Ok(()) => {}
             Err(Error::Refused { text, .. }) => {
                 told.say(Level::Warn, format!("avahi does not publish the names of services: {text}"));
-                // It removes what this connection has published in part.
+                // Closing the connection makes avahi remove the partly published records.
                 avahi.bus = None;
                 Timer::after(AGAIN_AFTER).await;
                 continue;
@@ -126,7 +126,7 @@ pub async fn publish_names<T>(names: &SharedNames) -> T {
     }
 }
 
-/// Ends when avahi does not run.
+/// Publishes through avahi. Returns if avahi is not running or exits.
 async fn by_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(), Error> {
     let bus = avahi.connect().await?;
     if !bus.has(AVAHI).await? {
@@ -134,7 +134,7 @@ async fn by_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(), Error> {
     }
     let mut groups: Vec<String> = Vec::new();
     loop {
-        // Avahi tells other machines at once that the old records are gone.
+        // Avahi immediately tells other machines that the old records were removed.
         for group in &groups {
             bus.call(of_group(group, "Reset"), Body::default()).await?;
         }
@@ -162,7 +162,7 @@ async fn add(bus: &mut Bus, groups: &mut Vec<String>, wanted: &Wanted) -> Result
             groups.push(bus.call(of_server("EntryGroupNew"), Body::default()).await?.body().text()?);
         }
         for (name, network) in records {
-            // A number that the system gives is never negative.
+            // Interface indexes always fit in an `i32`.
             let card = i32::try_from(network.card).unwrap_or(ALL);
             let record = Body::default().i32(card).i32(ALL).u32(SHARED).text(name).u16(CLASS_IN);
             let record = match network.address {
@@ -176,7 +176,7 @@ async fn add(bus: &mut Bus, groups: &mut Vec<String>, wanted: &Wanted) -> Result
     Ok(())
 }
 
-/// Answers queries. Ends when there is nothing to publish any more.
+/// Responds to queries without avahi. Returns when there is nothing left to publish.
 async fn answer(names: &SharedNames) -> io::Result<()> {
     while let Some(wanted) = names.get() {
         let sockets = Sockets::open(&wanted.networks)?;
@@ -194,7 +194,7 @@ async fn answer(names: &SharedNames) -> io::Result<()> {
         });
         let changed = returning(names.changed.raised(), Ok(()));
         let result = or(serving, changed).await;
-        // If the network is gone, so are the caches that have the names.
+        // Withdraw the names. If the network is down this fails, but then its caches no longer matter.
         tell(0);
         result?;
     }
@@ -216,7 +216,8 @@ async fn serve(sockets: &Sockets, wanted: &Wanted) -> io::Result<()> {
     }
 }
 
-/// The network of a querier. Where its address fits none of them, as with two ranges on one wire, it is the first.
+/// Returns the network that a query came from. If the address matches none, as with two subnets on one link, returns
+/// the first network of that address family.
 fn network_of(networks: &[Network], from: SocketAddr) -> Option<&Network> {
     let mut of_kind = networks.iter().filter(|network| network.address.is_ipv4() == from.is_ipv4());
     of_kind.clone().find(|network| network.has(from)).or_else(|| of_kind.next())

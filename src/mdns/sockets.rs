@@ -1,4 +1,5 @@
-//! The sockets with which this board answers multicast queries itself: one for IPv4 and one for IPv6, each in all networks of its kind.
+//! The sockets for responding to mDNS queries without avahi: one for IPv4 and one for IPv6. Each joins the multicast
+//! group on all networks of its family.
 
 use std::{
     io,
@@ -11,7 +12,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, soc
 
 use super::{GROUP_V4, GROUP_V6, Network, PACKET_BYTES_MAX, PORT};
 
-/// RFC 6762, 11: receivers may check it.
+/// The IP TTL of responses, which receivers may check (RFC 6762, 11).
 const HOPS: u8 = 255;
 
 pub(super) struct Sockets {
@@ -20,11 +21,11 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    /// Errors: none of the networks can be joined.
+    /// Fails only if the multicast group cannot be joined on any network.
     pub(super) fn open(networks: &[Network]) -> io::Result<Sockets> {
         match (join(networks, true), join(networks, false)) {
             (Err(error), Ok(None) | Err(_)) | (Ok(None), Err(error)) => Err(error),
-            // One network that is failing does not hide the others.
+            // A failure in one address family does not affect the other.
             (v4, v6) => Ok(Sockets { v4: v4.unwrap_or_default(), v6: v6.unwrap_or_default() }),
         }
     }
@@ -34,8 +35,8 @@ impl Sockets {
         or(receive(self.v4.as_ref()), receive(self.v6.as_ref())).await
     }
 
-    /// Sends to all hosts of a network. A packet that the system does not take at once is lost, as any other may be: nothing comes between
-    /// the choice of the network and the packet.
+    /// Multicasts a packet on one network. It never waits, so that no other task can change the interface between
+    /// selecting it and sending. If the socket would block, the packet is dropped, as any packet may be.
     pub(super) fn tell(&self, network: &Network, packet: &[u8]) {
         let sent = match (network.address, &self.v4, &self.v6) {
             (IpAddr::V4(address), Some(socket), _) => sockopt::set_ip_multicast_if(socket, &address)
@@ -58,14 +59,14 @@ impl Sockets {
     }
 }
 
-/// One host or network that cannot be reached does not end the service for the others.
+/// Only logs the error, because one unreachable host or network must not stop responses to the others.
 fn log_failure(sent: io::Result<usize>) {
     if let Err(error) = sent {
         log::debug!("an answer by mDNS was not sent: {error}");
     }
 }
 
-/// A socket in all networks of one kind. `None`: there are none.
+/// Opens a socket and joins the group on all networks of one address family. Returns `None` if there are none.
 fn join(networks: &[Network], is_v4: bool) -> io::Result<Option<Async<UdpSocket>>> {
     let mut networks = networks.iter().filter(|network| network.address.is_ipv4() == is_v4).peekable();
     if networks.peek().is_none() {

@@ -1,4 +1,4 @@
-//! Encodes queries and answers, and decodes them (RFC 6762, 6763).
+//! Encodes and decodes mDNS queries and responses (RFC 6762, 6763).
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -12,7 +12,7 @@ use domain::{
 
 use super::SERVICE_TYPE;
 
-/// In the class of a question: the answer is wanted for this sender only.
+/// The bit in a question's class that requests a unicast response.
 const UNICAST: u16 = 0x8000;
 
 fn message() -> MessageBuilder<StaticCompressor<Vec<u8>>> {
@@ -20,7 +20,7 @@ fn message() -> MessageBuilder<StaticCompressor<Vec<u8>>> {
     message
 }
 
-/// The query for all members. Answers are to be sent to this sender only.
+/// Builds the query for all members. It requests unicast responses.
 pub(super) fn query() -> Vec<u8> {
     query_for(&format!("{SERVICE_TYPE}.local"), &[Rtype::PTR])
 }
@@ -40,7 +40,7 @@ fn query_for(name: &str, kinds: &[Rtype]) -> Vec<u8> {
     query.finish().into_target()
 }
 
-/// The records of an answer, without those that only name servers.
+/// Returns the answer and additional records of a response. Skips the authority section.
 fn records(packet: &[u8]) -> Result<Vec<ParsedRecord<'_, [u8]>>, ParseError> {
     let message = Message::from_slice(packet).map_err(|_| ParseError::ShortInput)?;
     if message.header().qr() {
@@ -50,8 +50,8 @@ fn records(packet: &[u8]) -> Result<Vec<ParsedRecord<'_, [u8]>>, ParseError> {
     }
 }
 
-/// The ports of the services in an answer; their address is the packet's source. One responder answers for all members on its
-/// machine.
+/// Returns the ports of the Solder services in a response. Their address is the packet's source. There can be several,
+/// because one responder speaks for all members on its machine.
 pub(super) fn ports(packet: &[u8]) -> Vec<u16> {
     records(packet).unwrap_or_default().iter().filter_map(port).collect()
 }
@@ -77,15 +77,16 @@ fn address(record: &ParsedRecord<'_, [u8]>) -> Option<IpAddr> {
     }
 }
 
-/// How a query for some of this board's names is to be answered.
+/// The names of this board that a query asks for, and how to respond.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Asked {
     pub(super) names: BTreeSet<String>,
-    /// The querier wants the answer for itself.
+    /// The querier requests a unicast response.
     pub(super) is_unicast: bool,
 }
 
-/// Those of `own` for which a query wants an address of this family. `None`: it is no query, or asks for none of them.
+/// Finds the names in `own` for which the query requests an address of this family. Returns `None` if the packet is not
+/// a query or matches no name.
 pub(super) fn asked(packet: &[u8], own: &BTreeSet<String>, address: IpAddr) -> Option<Asked> {
     let query = Message::from_slice(packet).ok().filter(|message| !message.header().qr())?;
     let kind = if address.is_ipv4() { Rtype::A } else { Rtype::AAAA };
@@ -101,8 +102,9 @@ pub(super) fn asked(packet: &[u8], own: &BTreeSet<String>, address: IpAddr) -> O
     (!names.is_empty()).then_some(Asked { names, is_unicast })
 }
 
-/// An answer that adds an address to these names. Other boards may have the same names, so nothing is flushed from caches.
-/// `query`: the one to repeat, for a querier that knows only plain DNS (RFC 6762, 6.7). `ttl_s` 0 takes it back.
+/// Builds a response that adds an address to these names. The cache-flush bit is not set, because other boards may
+/// share the names. If `query` is given, its ID and questions are echoed for a plain DNS client (RFC 6762, 6.7). A
+/// `ttl_s` of 0 withdraws the records.
 pub(super) fn shared(names: &BTreeSet<String>, address: IpAddr, ttl_s: u32, query: Option<&[u8]>) -> Vec<u8> {
     let mut answer = message().question();
     if let Some(query) = query.and_then(|query| Message::from_slice(query).ok()) {
@@ -133,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    /// As avahi answers for two members on one machine.
+    /// Builds the response that avahi sends for two members on one machine.
     fn answer(instances: [(&str, u16); 2]) -> Vec<u8> {
         let name = |text: &str| Name::vec_from_str(&text.replace(' ', "\\ ")).expect("it is a name");
         let mut packet = message().answer();

@@ -1,13 +1,14 @@
-//! Accesses: URLs by which a laptop, a phone or another machine uses the store, over https.
+//! Creates, lists and revokes access tokens. A token is a URL that lets a laptop, a phone or another machine use the
+//! store over HTTPS.
 //!
 //! ```text
 //!   https://10.0.0.5:2379,10.0.0.6:2379/access/laptop#SECRET.PIN
-//!           boards that can be asked           name   |      SHA-256 of the CA certificate that they show
+//!           boards to connect to               name   |      SHA-256 of their CA certificate
 //!                                                     128 bits; only their hash is stored
 //! ```
 //!
-//! As with invitations, the first access turns a board that ran alone into one with a CA, because clients must be able to tell its
-//! boards from others.
+//! Like the first invitation, the first access token makes a standalone board create a CA, because clients must be able
+//! to authenticate the cluster's boards.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -41,38 +42,38 @@ use crate::member::{
 
 use super::browsers::{CODE_TTL_S, without_browser};
 
-/// The most accesses: a list that an operator can still read.
+/// The most access tokens. It keeps the list short enough for an operator to read.
 const ACCESSES_MAX: usize = 1000;
 
 const NAME_BYTES_MAX: usize = 64;
 
-/// How long a new access waits for other boards, some of which may be off.
+/// How long creating a token waits for the other boards to serve HTTPS. Some of them may be offline.
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long a stop may wait for the record of the remaining times.
+/// How long shutdown waits for the checkpoint of the tokens' remaining lifetimes.
 const RECORDED_WITHIN: Duration = Duration::from_secs(1);
 
-/// The pause after a board has written its own access.
+/// The delay after each attempt to publish this board's own access token.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// How often the leader looks for accesses whose time is over.
+/// How often the leader checks for expired access tokens.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Hosts in one URL. The client learns the others from the first that answers.
 const HOSTS_MAX: usize = 4;
 
-/// An access that was made. This is the only time that its secret is known.
+/// A newly created access token. This is the only time that its secret is available.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewAccess {
     pub url: String,
-    /// Opens the page in a browser, once.
+    /// A single-use URL that opens the web UI in a browser.
     pub page_url: String,
     pub credential: Credential,
     /// The lifetime as granted; 0: it does not expire.
     pub ttl_s: i64,
 }
 
-/// An existing access, without its secret.
+/// An existing access token, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessInfo {
     pub name: String,
@@ -82,7 +83,8 @@ pub struct AccessInfo {
 }
 
 impl Member {
-    /// Gives a client access. `ttl_s` 0: it does not expire. Errors: the name is taken, or no board could show a certificate.
+    /// Creates an access token. With a `ttl_s` of 0 it never expires. Fails if the name is taken or the boards cannot
+    /// get a certificate.
     pub async fn access_new(&self, name: &str, rights: Rights, ttl_s: i64) -> Result<NewAccess, InviteError> {
         check_name(name)?;
         let pin = match self.engine.options.https.pin {
@@ -108,7 +110,7 @@ impl Member {
         let old_code_lease = self.code_lease(name);
         let (code_lease, _) = self.lease_of(CODE_TTL_S).await?;
         let (code, put_code) = self.new_code(name, code_lease);
-        // An access of this name that has expired may have left its browser behind.
+        // An expired token with this name may have left its browser secret behind.
         let [old_browser, _] = without_browser(name);
         let changes = vec![put(key, value.encode(), lease), put_code, old_browser];
         if !self.change(vec![absent], changes).await? {
@@ -121,7 +123,8 @@ impl Member {
         self.end_lease(old_code_lease).await;
         self.code_noticed(name).await;
         log::info!("made the access {name}");
-        // The first access makes all boards serve https. The URL names them, so that the client goes on if this one is lost.
+        // The first token makes all boards serve HTTPS. Wait for them, so that the URL lists other boards to fail over
+        // to.
         self.engine.until_within(PUBLISHED_WITHIN, |core| core.all_serve_https()).await;
         let hosts = self.client_hosts();
         let url = format!("https://{}/access/{name}#{secret}.{pin}", hosts.join(","));
@@ -129,7 +132,8 @@ impl Member {
         Ok(NewAccess { url, page_url, credential: Credential { name: name.to_owned(), secret }, ttl_s })
     }
 
-    /// Members that were set up by --initial-cluster trust each other by other means, or by none.
+    /// Checks that the cluster has a CA or can create one. A cluster set up with `--initial-cluster` cannot: its
+    /// members authenticate each other in another way, or not at all.
     fn check_ca(&self) -> Result<(), InviteError> {
         let has_keys = self.engine.trust.borrow().as_ref().is_some_and(|tls| tls.pin().is_some());
         if has_keys || (self.is_alone() && self.engine.options.reach.is_some()) {
@@ -161,21 +165,21 @@ impl Member {
         Ok(infos)
     }
 
-    /// The accesses that this member knows, each with the beginning of the keys that it is for.
+    /// Returns the name and key prefix of each access token that this member knows.
     pub fn access_prefixes(&self) -> Vec<(String, Bytes)> {
         let known = self.engine.look(|core| core.accesses.known().clone());
         let known = known.into_iter().filter(|(name, _)| !name.starts_with(BOARD));
         known.map(|(name, known)| (name, known.access.rights.prefix)).collect()
     }
 
-    /// What this access may do. `None`: there is none of this name.
+    /// Returns the rights of an access token, or `None` if there is no token with this name.
     pub async fn access_rights(&self, name: &str) -> Result<Option<Rights>, Error> {
         self.read_barrier().await?;
         let known = self.engine.look(|core| core.accesses.known().get(name).cloned());
         Ok(known.map(|known| known.access.rights))
     }
 
-    /// Ends an access on all boards. False: there is none of this name.
+    /// Revokes an access token on all boards. Returns false if there is no token with this name.
     pub async fn access_revoke(&self, name: &str) -> Result<bool, Error> {
         self.read_barrier().await?;
         let Some(known) = self.engine.look(|core| core.accesses.known().get(name).cloned()) else {
@@ -191,16 +195,17 @@ impl Member {
         Ok(true)
     }
 
-    /// Ends the lease of an access that is gone. If that fails, the lease ends when its time is over.
+    /// Revokes a lease that is no longer needed. Errors are ignored, because the lease expires anyway.
     pub(super) async fn end_lease(&self, lease: LeaseId) {
         if !lease.is_none() {
             let _ = self.engine.propose(&Command::LeaseRevoke { id: lease, only_in: None }).await;
         }
     }
 
-    /// The URL of this board's own access, with which commands on it reach the other boards. `None`: there is none yet.
+    /// Returns the URL of this board's own access token, which local commands use to reach the other boards. Returns
+    /// `None` if the token is not published yet.
     ///
-    /// Its secret comes from the board's key, so that there is nothing to keep, and no leader is needed to use it.
+    /// The secret is derived from the board's key, so it need not be stored, and using it needs no leader.
     pub fn own_access(&self) -> Option<String> {
         let credential = self.own_credential()?;
         self.rights(&credential)?;
@@ -215,7 +220,8 @@ impl Member {
         Some(Credential { name: format!("{BOARD}{}", self.id()), secret })
     }
 
-    /// Ends the accesses whose time is over by the clock. Their leases last longer if the boards were off meanwhile.
+    /// Revokes access tokens that have expired by the wall clock. Their leases last longer if the boards were powered
+    /// off in between.
     async fn end_old_accesses(&self) {
         let over = self.engine.look(|core| {
             let known = core
@@ -232,7 +238,8 @@ impl Member {
         }
     }
 
-    /// Records how much time accesses have left, before a leader stops: boards without a clock count on from there.
+    /// Checkpoints the remaining lifetimes of access tokens before the leader stops. Boards without a clock resume
+    /// counting from the checkpoint.
     pub(in crate::member) async fn record_accesses(&self) {
         let left = self.engine.look(|core| {
             let now = core.leases.now();
@@ -253,8 +260,8 @@ impl Member {
         }
     }
 
-    /// Makes this board's own access known to the others, as long as the member runs: after the first access was given to a client, and
-    /// when this board serves https with another key.
+    /// Background task that publishes this board's own access token to the other boards. It does so once a client token
+    /// exists, and again when this board's HTTPS key changes.
     pub(in crate::member) async fn tell_own_access<T>(&self) -> T {
         let me = self.id();
         loop {
@@ -278,7 +285,7 @@ impl Member {
         }
     }
 
-    /// Ends accesses in time, as long as the member runs.
+    /// Background task that revokes expired access tokens.
     pub(in crate::member) async fn watch_accesses<T>(&self) -> T {
         loop {
             self.until_accessible(true).await;
@@ -287,7 +294,7 @@ impl Member {
         }
     }
 
-    /// The keys with which the boards serve clients by https, in hexadecimal, as far as they are known.
+    /// Returns the hash of each board's HTTPS key in hexadecimal. Omits boards whose key is unknown.
     pub fn https_keys(&self) -> BTreeMap<NodeId, String> {
         self.engine.look(|core| {
             let members = core.membership().members();
@@ -296,7 +303,7 @@ impl Member {
         })
     }
 
-    /// Where clients reach this board and the others by https: this one first.
+    /// Returns the HTTPS addresses of this board, followed by those of other boards.
     fn client_hosts(&self) -> Vec<String> {
         let port = self.engine.options.https.port;
         let own = addresses().into_iter().map(|address| format!("{}:{port}", as_host(address)));
@@ -312,7 +319,7 @@ impl Member {
     }
 }
 
-/// It is part of a URL, a token and a key.
+/// Restricts the name to characters that are safe in a URL, a bearer token and a key.
 fn check_name(name: &str) -> Result<(), InviteError> {
     let is_good = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_good) {
@@ -335,7 +342,7 @@ pub struct AccessUrl {
 }
 
 impl AccessUrl {
-    /// Errors say what is wrong and how such a URL is made.
+    /// The error says what is wrong and how to get a valid URL.
     pub fn parse(text: &str) -> Result<AccessUrl, String> {
         let url = crate::input::plain_url(text);
         let wrong = |why: &str| {

@@ -1,14 +1,15 @@
-//! Browsers: a phone scans a code, and gets a secret of its own for the access.
+//! Browser login: a phone scans a one-time code and exchanges it for its own secret, which is tied to an access token.
 //!
 //! ```text
-//!   https://10.0.0.5:2379/#phone.CODE     `solder access new phone` shows it; the code can be used once, for ten minutes
-//!        code  -->  secret                the browser keeps it as a cookie that no script can read
+//!   https://10.0.0.5:2379/#phone.CODE   shown by `solder access new phone`; single use, valid for ten minutes
+//!        code  -->  secret              the browser stores it in a cookie that scripts cannot read
 //!
-//!   /_solder/access/~code.phone           the hash of the code
-//!   /_solder/access/~browser.phone        the hash of the secret, which has the rights of the access `phone`, and ends with it
+//!   /_solder/access/~code.phone         the hash of the code
+//!   /_solder/access/~browser.phone      the hash of the secret; it has the rights and lifetime of the token `phone`
 //! ```
 //!
-//! Both are stored like accesses. Members of older builds give names that begin with `~` no rights, unless a member's id follows.
+//! Both are stored like access tokens. Older versions grant no rights to a name that starts with `~`, unless a member
+//! ID follows.
 
 use std::time::Duration;
 
@@ -28,29 +29,30 @@ use crate::member::{
 /// Long enough to find the phone and to pass the browser's warning.
 pub(super) const CODE_TTL_S: i64 = 600;
 
-/// Before the name of an access: the hash of its one-time code.
+/// The name prefix under which the hash of an access token's one-time code is stored.
 const CODE: &str = "~code.";
 
-/// How long this board takes at most to notice what it has just written.
+/// The longest wait for this board's cache of access tokens to reflect its own write.
 const NOTICED_WITHIN: Duration = Duration::from_secs(2);
 
 fn key_of(kind: &str, access: &str) -> String {
     format!("{ACCESSES}{kind}{access}")
 }
 
-/// Deletes the secret of the browser that uses this access, and a code that was not used.
+/// Returns operations that delete an access token's browser secret and unused code.
 pub(super) fn without_browser(access: &str) -> [TxnOp; 2] {
     [BROWSER, CODE].map(|kind| delete(KeyRange::single(key_of(kind, access).as_bytes())))
 }
 
 impl Member {
-    /// The lease of a code that was not used. Without its key, clients would see it.
+    /// Returns the lease of an unused code. Revoke it when deleting the code, because clients would see a lease without
+    /// keys.
     pub(super) fn code_lease(&self, access: &str) -> LeaseId {
         let code = format!("{CODE}{access}");
         self.engine.look(|core| core.accesses.known().get(&code).map_or(LeaseId::NONE, |known| known.lease))
     }
 
-    /// A one-time code for this access, and what stores it.
+    /// Creates a one-time code for an access token, and the operation that stores it.
     pub(super) fn new_code(&self, access: &str, lease: LeaseId) -> (Credential, TxnOp) {
         let secret = Secret(draw());
         let value = self.value_of(&secret);
@@ -58,7 +60,7 @@ impl Member {
         (code, put(key_of(CODE, access), value.encode(), lease))
     }
 
-    /// Its own rights are never used.
+    /// Builds the stored value for a code or browser secret. Its rights are a placeholder that is never used.
     fn value_of(&self, secret: &Secret) -> Value {
         let access = Access { hash: secret.hash(), rights: Rights { read_only: true, ..Rights::default() } };
         Value::new(&access, self.engine.identity.cluster)
@@ -70,10 +72,11 @@ impl Member {
         self.engine.until_within(NOTICED_WITHIN, |core| core.accesses.known().contains_key(&code)).await;
     }
 
-    /// Exchanges a one-time code for the secret of a browser. Errors: also a code that is wrong, was used, or has expired.
+    /// Exchanges a one-time code for a browser secret. Fails if the code is wrong, used or expired.
     pub async fn open_browser(&self, code: &Credential) -> Result<Credential, InviteError> {
         let access = &code.name;
-        // The board that has made a code has it at once. A wrong one is refused here, so that it writes nothing.
+        // Check locally first, so that a wrong code causes no write. The board that created a code knows it
+        // immediately.
         let used = self.engine.look(|core| {
             let known = core.accesses.known();
             let stored = known.get(&format!("{CODE}{access}"))?;

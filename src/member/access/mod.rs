@@ -1,4 +1,4 @@
-//! Accesses, by which laptops, phones and programs on other machines use the store.
+//! Access tokens, which let laptops, phones and programs on other machines use the store.
 
 pub(super) mod accesses;
 pub(super) mod browsers;

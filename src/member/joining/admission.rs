@@ -1,12 +1,13 @@
-//! Admitting boards: handles a board that has proven that it knows a token (see `peer`).
+//! Admits a board to the cluster after it has proven that it knows a token's secret (see `peer`).
 //!
 //! ```text
-//!   request --> a member has its key already? --> welcome, as often as it asks
-//!           --> this member has no CA key?    --> elsewhere: the URLs of the voters
-//!           --> else a name, a use of the token, an entry in the log --> welcome, as a learner
+//!   request --> its key is already a member's --> Welcome again (idempotent)
+//!           --> this member has no CA key     --> Elsewhere, with the URLs of the voters
+//!           --> otherwise: count a use of the token, pick a name, commit AddLearner --> Welcome
 //! ```
 //!
-//! A board may ask again at any point: its key identifies it. An id that was given to one key is never given to another.
+//! A board may retry at any point, because its key identifies it. An ID that was assigned to one key is never assigned
+//! to another.
 
 use std::{
     rc::{Rc, Weak},
@@ -26,20 +27,20 @@ use crate::member::engine::{event_loop::Engine, handle::Member};
 
 use super::tokens::{No, Role, unknown};
 
-/// The longest name: it is printed, and is part of every row.
+/// The longest member name. Names are printed, and stored in every member row.
 const NAME_BYTES_MAX: usize = 64;
 
-/// The time before the cluster is asked again.
+/// The retry delay for looking up a token.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// The most URLs of a board, for peers and for clients each.
 const URLS_MAX: usize = 8;
 
-/// Holds a weak reference, because the engine owns this object indirectly.
+/// Handles join requests for `peer`. Holds a weak reference, because the engine owns this object indirectly.
 struct Admissions(Weak<Engine>);
 
 impl Reception for Admissions {
-    /// Waits until the cluster can tell. The caller limits the time.
+    /// Retries until the token lookup has a definite result. The caller must apply a timeout.
     fn known(&self, token: &str) -> LocalBoxFuture<'_, Result<Known, String>> {
         let token = token.to_owned();
         async move {
@@ -91,7 +92,7 @@ impl Member {
         }
     }
 
-    /// Only voters have the CA key.
+    /// Redirects the board to the voters, because only they have the CA key.
     fn elsewhere(&self) -> JoinAnswer {
         let infos = self.members_here().into_iter().filter(|info| !info.is_learner && info.id != self.id());
         let urls: Vec<String> = infos.flat_map(|info| info.peer_urls).collect();
@@ -118,7 +119,7 @@ impl Member {
                 Ok((id, row.name))
             };
         }
-        // A build that does not support the cluster's entries would fail as a member.
+        // A version that does not support the cluster's log entries would fail as a member.
         let level = self.cluster_level();
         if request.level < level {
             return Err(No::Refused(format!(
@@ -127,11 +128,11 @@ impl Member {
                 request.level
             )));
         }
-        // A name that nobody chose gets digits if it is taken, so it is never refused.
+        // A default name gets a suffix if it is taken, so it is never rejected.
         if names(request, &key).iter().all(|name| self.is_taken(name, request)) {
             return Err(No::Refused(taken(request)));
         }
-        // Checked before a use of the token is counted, so that a refused board uses up nothing.
+        // Check this before counting a use of the token, so that a rejected board does not consume one.
         if self.engine.look(|core| core.membership().learners.len()) >= self.learners_max() {
             return Err(Error::TooManyLearners.into());
         }
@@ -162,8 +163,8 @@ impl Member {
         Ok((id, name))
     }
 
-    /// Adds the board under the first of its possible names that the leader accepts. The leader also knows the names of boards
-    /// that are joining at the same moment.
+    /// Adds the board under the first candidate name that the leader accepts. The leader also knows the names of boards
+    /// that are joining concurrently.
     async fn enter(&self, id: NodeId, row: MemberRow, request: &JoinRequest) -> Result<String, No> {
         for name in names(request, &row.key) {
             if self.is_taken(&name, request) {
@@ -186,7 +187,8 @@ impl Member {
         })
     }
 
-    /// A name is not taken by the member that the same board was before it lost its data.
+    /// Whether a member has this name. A board that lost its data may reuse the name of its own former member, if that
+    /// member is unreachable.
     fn is_taken(&self, name: &str, request: &JoinRequest) -> bool {
         let reached = self.engine.reached();
         let me = self.id();
@@ -200,7 +202,8 @@ impl Member {
         })
     }
 
-    /// Signing a certificate takes a slow board some time and reads keys from the disk, so a thread does it.
+    /// Signs the board's certificate and builds the response. Signing is slow on a small board and reads keys from
+    /// disk, so it runs on another thread.
     async fn welcome(&self, member: NodeId, name: String, request: &JoinRequest) -> JoinAnswer {
         let (dir, public_key) = (self.engine.tls_dir(), request.public_key.clone());
         let made = smol::unblock(move || {
@@ -240,8 +243,8 @@ fn taken(request: &JoinRequest) -> String {
     )
 }
 
-/// The names that a board can have: the one that it asks for, and if that is only a default, the same with more and more digits
-/// appended.
+/// Returns the names to try: the requested name and, if it is only a default, that name with increasingly long
+/// suffixes.
 fn names(request: &JoinRequest, key: &Bytes) -> Vec<String> {
     let name = &request.name;
     if !request.is_default_name {
@@ -253,7 +256,7 @@ fn names(request: &JoinRequest, key: &Bytes) -> Vec<String> {
     [name.clone()].into_iter().chain(suffixes.map(|suffix| format!("{name}-{suffix}"))).collect()
 }
 
-/// Checks the request: a board that knows the secret may still send nonsense.
+/// Validates the request. A board that knows the secret may still send invalid data.
 fn check(request: &JoinRequest) -> Result<(), String> {
     let is_plain =
         |text: &str| !text.is_empty() && !text.chars().any(|c| ",=/".contains(c) || c.is_control());
@@ -283,9 +286,9 @@ fn check(request: &JoinRequest) -> Result<(), String> {
 }
 
 impl Engine {
-    /// From now on boards can ask to join.
+    /// Starts accepting join requests.
     pub(in crate::member) fn receive(self: &Rc<Engine>) {
-        // Without peers there is nothing to receive.
+        // If the peer layer is not running, no requests can arrive, so the error is ignored.
         let _ = self.with_peers(|peers| {
             peers.set_reception(Rc::new(Admissions(Rc::downgrade(self))));
             Ok(())

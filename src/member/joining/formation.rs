@@ -1,8 +1,8 @@
-//! Founding a cluster together: the founder stores the token that the other boards have to prove, then admits them. The cluster
-//! accepts no writes before all of them have joined (`engine/core/autopilot`).
+//! Founds a cluster of several boards. The founder stores the discovery token, then admits the boards that prove they
+//! know its secret. The cluster accepts no writes until all of them have joined (`engine/core/autopilot`).
 //!
-//! The token's lifetime starts when all boards are there, because they may be switched on weeks apart. Until then the leader
-//! logs now and then how many are missing.
+//! The token's lifetime starts only when all boards have joined, because they may be powered on weeks apart. Until then
+//! the leader periodically logs how many are missing.
 
 use std::time::{Duration, Instant};
 
@@ -23,20 +23,20 @@ use super::tokens::Token;
 
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// The time between two looks whether all boards have joined.
+/// How often to check whether all boards have joined.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// How often the token's lease is renewed while the cluster waits.
 const KEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// Boards that are switched on together have joined by then, so nothing is logged before.
+/// The delay before the first warning. Boards that are powered on together have joined by then.
 const SILENT_FOR: Duration = Duration::from_secs(1);
 
 /// The ids of discovery tokens are longer than those of invitations.
 const DISCOVERY_ID_BYTES: usize = 32;
 
 impl Member {
-    /// Returns once other boards can join. If that is the case already, it returns at once.
+    /// Stores the token and the cluster size, retrying until other boards can join. Does nothing if they already can.
     pub async fn begin_forming(&self, formation: &Formation, secret: [u8; 16]) {
         loop {
             match self.try_to_form(formation, secret).await {
@@ -47,7 +47,7 @@ impl Member {
         }
     }
 
-    /// Is the token not stored yet, so that no board can join?
+    /// Whether founding has begun but the token is not stored yet, so that no board can join.
     pub(super) fn begins_to_form(&self) -> bool {
         self.engine.look(|core| core.member_table.cluster.forming) == ClusterRow::FORMING_BEGINS
     }
@@ -59,7 +59,7 @@ impl Member {
         }
         if self.token(&formation.token).await?.is_none() {
             let ttl_s = self.engine.options.founding_ttl_s;
-            // Not proposed as a client's command: those wait for the other boards, which need this token to join.
+            // Propose this internally. Client commands wait for the other boards, which need this token to join.
             let lease = LeaseId(fastrand::i64(1..));
             self.engine.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
             self.keep_token(&formation.token, &Token::of(secret), lease).await?;
@@ -68,7 +68,8 @@ impl Member {
         Ok(())
     }
 
-    /// How many boards are missing, and of how many, if this member leads. `None`: another member leads, or none are missing.
+    /// Returns the number of missing boards and the expected total. Returns `None` if this member is not the leader or
+    /// no board is missing.
     fn waits_for(&self) -> Option<(u32, u32)> {
         let waits = |core: &mut Core| core.awaited_boards().filter(|_| core.is_leader());
         self.engine.look(waits).filter(|_| !self.begins_to_form())
@@ -78,7 +79,7 @@ impl Member {
         self.engine.look(|core| core.knows_cluster() && core.awaited_boards().is_none())
     }
 
-    /// Writes nothing to the log, unless the leader has changed.
+    /// Renews the leases of discovery tokens. This writes no Raft entry unless the leader has changed.
     async fn keep_discovery_tokens(&self) -> Result<(), Error> {
         for kept in self.tokens().await? {
             if kept.id.len() == DISCOVERY_ID_BYTES && !kept.lease.is_none() {
@@ -88,7 +89,8 @@ impl Member {
         Ok(())
     }
 
-    /// The operator founds the cluster with fewer boards than planned. Boards that have joined already stay.
+    /// Lets the operator found the cluster with fewer boards than planned. Boards that have already joined remain
+    /// members.
     pub(in crate::member) async fn form_with(&self, size: u32) -> Result<(), Error> {
         let awaited = self.engine.look(|core| core.awaited_boards()).filter(|_| !self.begins_to_form());
         let Some((_, most)) = awaited else { return Err(Error::Founded) };

@@ -1,5 +1,5 @@
-//! Invitations: URLs by which boards join. The first invitation turns a board that ran alone into one that others can join,
-//! while it serves: it makes keys, listens on the network, and switches autopilot on.
+//! Creates and lists invitations, the URLs that boards use to join. The first invitation makes a standalone board
+//! joinable without a restart: the board creates keys, listens on the network and enables autopilot.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -25,13 +25,13 @@ use super::{
     tokens::{Role, TOKENS_MAX, Token},
 };
 
-/// Hosts in one URL: one that answers is enough, and more make a long line.
+/// The most hosts in one URL. One reachable host is enough, and more make the URL long.
 const HOSTS_MAX: usize = 3;
 
-/// A board that has just started needs a moment before rows of members can be written.
+/// How long to wait after startup until member rows can be written.
 const SETTLED_WITHIN: Duration = Duration::from_secs(3);
 
-/// The boards that a URL is to admit.
+/// The parameters of a new invitation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Invitation {
     /// 0: it does not expire.
@@ -41,14 +41,14 @@ pub struct Invitation {
     pub role: Role,
 }
 
-/// An invitation that was made.
+/// A newly created invitation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invited {
     pub url: String,
     pub id: String,
     /// The lifetime as granted.
     pub ttl_s: i64,
-    /// The same URL without addresses, if this member is found by mDNS.
+    /// An `mdns://` form of the URL without addresses, if this member announces itself by mDNS.
     pub near_url: Option<String>,
 }
 
@@ -63,7 +63,7 @@ pub struct Invitee {
     pub left_s: Option<i64>,
 }
 
-/// Why there is no invitation.
+/// Why an invitation or access token operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
 pub enum InviteError {
     /// One line that says what to do.
@@ -95,13 +95,13 @@ impl Member {
         Ok(Invited { url, id, ttl_s, near_url })
     }
 
-    /// A lease that ends something after this time, and the time as granted. 0: it does not end.
+    /// Grants a lease and returns it with the granted TTL. A `ttl_s` of 0 means no expiry, and no lease is granted.
     pub(in crate::member) async fn lease_of(&self, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
         if ttl_s == 0 {
             return Ok((LeaseId::NONE, 0));
         }
-        // Not proposed as a client's command: those wait while a cluster is being founded, and a missing board may have to join by
-        // the URL that gets this lease.
+        // Propose this internally. Client commands wait while a cluster is being founded, and a missing board may need
+        // this invitation to join.
         let lease = LeaseId(fastrand::i64(1..));
         let ttl_s = self.engine.look(|core| core.leases.lessor.ttl_s(ttl_s));
         self.engine.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
@@ -142,14 +142,15 @@ impl Member {
         })
     }
 
-    /// The certificate is not used. The request only shows that a voter can sign one, since learners never receive the CA key.
+    /// Checks that a voter can sign, by requesting a certificate and discarding it. Learners do this because they never
+    /// receive the CA key.
     async fn ask_for_own_certificate(&self) -> Result<(), String> {
         let key = self.engine.trust.borrow().as_ref().map(BoardTls::public_key);
         let key = key.ok_or("this board has no keys")?;
         self.engine.with_peers(|peers| Ok(peers.ask_certificate(key)))?.await.map(drop)
     }
 
-    /// This board first, then the voters, which can admit boards without asking another.
+    /// Returns the hosts for the URL: this board first, then the voters, which can admit boards without a redirect.
     fn hosts(&self) -> Vec<String> {
         let mut infos = self.members_here();
         infos.sort_by_key(|info| (info.id != self.id(), info.is_learner));
@@ -169,8 +170,8 @@ impl Member {
         hosts
     }
 
-    /// This board's current URLs, which may be newer than those that the cluster knows. While it is alone it is unknown in
-    /// which of its networks the others will be, so all its addresses are named.
+    /// Returns this board's current URLs, which may be newer than those in the member table. A standalone board lists
+    /// all its addresses, because it cannot know which network the other boards will be on.
     fn urls_now(&self, known: Vec<String>, is_alone: bool) -> Vec<String> {
         let settled = |reach: &Reach| reach.is_settled() || known.iter().any(|url| has_name(url));
         let Some(reach) = self.engine.options.reach.as_ref().filter(|reach| !settled(reach)) else {
@@ -184,7 +185,7 @@ impl Member {
         }
     }
 
-    /// The fingerprint of the CA by which members (`BoardTls::pin`) or clients (`BoardTls::https_pin`) know the boards.
+    /// Returns the fingerprint of the CA that members (`BoardTls::pin`) or clients (`BoardTls::https_pin`) trust.
     pub(in crate::member) fn fingerprint(
         &self,
         of: fn(&BoardTls) -> Option<Bytes>,
@@ -193,13 +194,13 @@ impl Member {
         pin.map(hex).ok_or_else(|| InviteError::Refused("this board has no CA certificate".into()))
     }
 
-    /// Makes sure that boards can join here. Only one task does so at a time, and it finishes even if the client that asked is
-    /// gone.
+    /// Makes this board joinable if it is not yet. Only one task does this at a time, and it finishes even if the
+    /// client disconnects.
     pub(in crate::member) async fn open_to_others(&self) -> Result<(), InviteError> {
         let place = self.engine.opening.lock_arc().await;
         let address = self.own_urls()?;
-        // A board that has just started waits until the cluster's level is known. With members of older builds it does not
-        // rise, so the wait is short.
+        // After startup, wait until the cluster's feature level is known. The level does not rise while members run
+        // older versions, so the timeout is short.
         let is_settled = self.engine.until(|core| core.member_table.cluster.level >= autopilot::LEVEL);
         within(SETTLED_WITHIN, is_settled).await;
         let is_open = self.engine.trust.borrow().as_ref().is_some_and(|tls| tls.pin().is_some());
@@ -230,7 +231,8 @@ impl Member {
         Ok(())
     }
 
-    /// The members of a cluster set up by --initial-cluster trust each other by other means, or by none.
+    /// Checks that this board may create a CA. A cluster set up with `--initial-cluster` may not: its members
+    /// authenticate each other in another way, or not at all.
     fn check_alone(&self) -> Result<(), InviteError> {
         let alone = self.engine.look(|core| core.membership().members().count() == 1);
         let refused = |why: &str| Err(InviteError::Refused(why.into()));
@@ -256,8 +258,9 @@ impl Member {
         })
     }
 
-    /// Listens first, then makes the keys: the next start goes by the keys on the disk, so they must not be there if listening
-    /// fails. `place` is released when the disk has them, even if no task waits for that.
+    /// Binds the peer listeners, then creates the keys and the CA. The next start acts on the keys on disk, so they
+    /// must not exist if binding fails. The lock `place` is held until the keys are on disk, even if this future is
+    /// dropped.
     async fn make_trust(&self, place: MutexGuardArc<()>) -> Result<(), InviteError> {
         let refused = InviteError::Refused;
         let listeners = self.rebind().await?;
@@ -283,7 +286,8 @@ impl Member {
         Ok(())
     }
 
-    /// The old listener may occupy the port of the new one. It can be closed, because this board was alone and has no peers.
+    /// Replaces the peer listeners. The old listener may hold the port, so it is closed first. That is safe because a
+    /// standalone board has no peers.
     async fn rebind(&self) -> Result<Vec<PeerListener>, InviteError> {
         let refused = InviteError::Refused;
         let reach = self.reach()?;
@@ -298,9 +302,9 @@ impl Member {
         })
     }
 
-    /// This member's URLs, as others reach it from now on.
+    /// Returns the peer URLs that this member will advertise.
     fn own_urls(&self) -> Result<Vec<String>, InviteError> {
-        // A board that has no keys and cannot have any gets that error first.
+        // If the board has no keys and cannot create any, report that error first.
         if self.engine.trust.borrow().is_none() {
             self.check_alone()?;
         }
@@ -316,5 +320,5 @@ impl Member {
     }
 }
 
-/// Never published: it is only used where the URLs are given.
+/// A placeholder address for when the URLs do not depend on the address. It is never published.
 const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);

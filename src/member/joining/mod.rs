@@ -1,4 +1,5 @@
-//! How boards become members: invitations and their tokens, admission, founding together, the place of a board that is gone.
+//! The cluster's side of joining: invitations and their tokens, admission, founding a cluster, address changes, and
+//! replacing a dead board.
 
 pub(super) mod admission;
 pub(super) mod formation;

@@ -1,15 +1,16 @@
-//! Boards whose address changes, for example by a router. A member is known by its key, so it can publish its new URLs itself.
+//! Handles address changes, for example by DHCP. A member is identified by its key, so it can publish its new URLs
+//! itself.
 //!
 //! ```text
-//!   this board has another address    --> UpdateMember, by the leader; URLs that an operator has set since stay as they are
-//!   it has no contact with a leader   --> it asks at the hosts of the URL, at the members' old URLs and names, and at the hosts
-//!                                         that answer by mDNS; a member that proves its key is connected to there from then on.
-//!                                         Addresses and names are tried side by side: a name server may be gone, too
-//!     it has just joined, and knows
-//!     no other member                 --> it also connects to the members that the answer names: they may not find it
-//!     a member says that this one
-//!     was removed                     --> it ends
-//!     it lasts long                   --> a rate-limited log line
+//!   this board's address changed    --> propose UpdateMember; URLs that an operator has set since are kept
+//!   no contact with a leader        --> query the hosts of the join URL, the members' old URLs and names, and the
+//!                                       hosts found by mDNS; if a member proves its key, use that address from now
+//!                                       on. Addresses and names are tried in parallel, because DNS may be down too
+//!     this board has just joined
+//!     and knows no other member     --> also connect to the members in the response, which may not find this board
+//!     a member reports that this
+//!     board was removed             --> exit
+//!     still no leader               --> log a rate-limited warning
 //! ```
 
 use std::{
@@ -38,7 +39,7 @@ use crate::member::{
     engine::handle::Member,
 };
 
-/// The time between two looks at the system's addresses. No packet is sent for it.
+/// How often to check the system's addresses. The check sends no packets.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -56,14 +57,15 @@ const SILENT_FOR: Duration = Duration::from_secs(30);
 /// The most addresses in one log line.
 const PLACES_TOLD: usize = 4;
 
-/// A time without contact to a leader.
+/// A period without contact with a leader.
 struct Silence {
     since: Instant,
     searched_at: Option<Instant>,
     reminder: Reminder<bool>,
 }
 
-/// Publishes this board's URLs when they change, and searches for members when there is no leader, as long as the member runs.
+/// Background task that publishes this board's URLs when they change, and searches for members while there is no
+/// leader.
 pub(in crate::member) async fn publish_addresses<T>(member: Member) -> T {
     let (mut silence, mut was) = (None::<Silence>, None);
     loop {
@@ -93,7 +95,7 @@ impl Member {
         self.engine.trust.borrow().as_ref().is_some_and(|tls| tls.has_certificate())
     }
 
-    /// `was`: the URLs at the last look.
+    /// Publishes this board's URLs if they have changed. `was` holds the URLs from the previous check.
     async fn tell_if_moved(&self, reach: &Reach, was: &mut Option<Vec<String>>) {
         let me = self.id();
         let Some(address) = self.own_address() else { return };
@@ -126,8 +128,8 @@ impl Member {
         let others = self.members_here().into_iter().filter(|info| info.id != me);
         let hosts = others.flat_map(|info| info.peer_urls).filter_map(|url| PeerUrl::parse(&url).ok());
         let addresses = hosts.filter_map(|url| url.host.parse::<IpAddr>().ok());
-        // The route to a member's old address may lead out of the network. Since this board's own address there is the same
-        // everywhere, it is still of use.
+        // The route to a member's old address may leave the local network. The source address is the same for all such
+        // routes, so it is still useful.
         let seen = addresses.filter_map(address_towards).find(|address| !address.is_loopback());
         seen.or_else(address_outward)
     }
@@ -155,18 +157,19 @@ impl Member {
         }
     }
 
-    /// Has it joined without knowing any of the others?
+    /// Whether this board has joined but does not know any other member yet.
     fn is_blank(&self) -> bool {
         self.engine.look(|core| core.membership().is_blank())
     }
 
-    /// Asks all hosts that may be members for their id, and connects to them there from now on.
+    /// Asks all candidate hosts for their member ID, and uses the addresses of the members that it finds.
     async fn search(&self, reach: &Reach) {
         let asker = match Asker::new(Some(Tls::Board(self.engine.tls_dir())), std::time::SystemTime::now) {
             Ok(asker) => asker,
             Err(why) => return log::warn!("cannot search for members: {why}"),
         };
-        // Each of these takes long if the others have moved away, or a name server has.
+        // Run the searches in parallel. Each can take long if the members or a DNS server are no longer at their
+        // addresses.
         let (named, known): (Vec<_>, _) =
             self.candidates(reach).into_iter().partition(|url| is_name(&url.host));
         let near = async { self.ask_all(&asker, neighbours().await).await };
@@ -176,7 +179,8 @@ impl Member {
         within(SEARCH_MAX, or(searched, found)).await;
     }
 
-    /// The system's resolver may know a name of this network only by a name server that is gone, so mDNS is asked as well.
+    /// Resolves a host name and queries its addresses. A `.local` name is also resolved by mDNS, because the system
+    /// resolver may depend on an unreachable DNS server.
     async fn ask_host(&self, asker: &Asker, url: PeerUrl) {
         let by_system = async {
             match asker.look_up(&url).await {
@@ -203,7 +207,8 @@ impl Member {
             }
             match asker.ask(std::slice::from_ref(&url), ANSWER_MAX).await {
                 Ok(told) if told.member == me => {}
-                // A connection shows whether that member was recovered. Without this, a learner would not make one.
+                // Connect to find out whether that member was recovered into a new cluster. A learner would not connect
+                // otherwise.
                 Ok(told) if told.cluster != self.engine.identity.cluster => self.engine.look(|core| {
                     if core.is_voter(told.member) {
                         core.try_voters();
@@ -235,8 +240,9 @@ impl Member {
         }
     }
 
-    /// The hosts of the URL, and the members at their old URLs (this board may be the one that has moved) and by their names,
-    /// which are those of their hosts unless the operator chose others. Voters first, since one of them leads.
+    /// Returns the hosts of the join URL, the members' old URLs (this board may be the one that moved), and the
+    /// members' names. A member's name is its host name unless the operator chose another. Voters come before learners,
+    /// because one of them is the leader.
     fn candidates(&self, reach: &Reach) -> Vec<PeerUrl> {
         let mut found = reach.hints.clone();
         let me = self.id();
@@ -265,8 +271,9 @@ async fn neighbours() -> Vec<PeerUrl> {
     found.into_iter().map(PeerUrl::at).collect()
 }
 
-/// A board publishes its URLs only if its own address has changed. If the cluster has other URLs for another reason, an
-/// operator has set them. After a start the old address is unknown, and only URLs with a name are surely an operator's.
+/// Whether to publish `urls`. A board publishes only if its own address has changed. If the member table differs for
+/// another reason, an operator set those URLs. After a restart the previous address is unknown, so only URLs with a
+/// host name are assumed to be an operator's.
 fn is_to_be_told(was: Option<&[String]>, urls: &[String], known: &[String]) -> bool {
     let has_moved = match was {
         Some(was) => was != urls,
@@ -275,7 +282,7 @@ fn is_to_be_told(was: Option<&[String]>, urls: &[String], known: &[String]) -> b
     has_moved && known != urls
 }
 
-/// Has the URL a host name, rather than an address?
+/// Whether the URL has a host name other than localhost, rather than an IP address.
 pub(super) fn has_name(url: &str) -> bool {
     PeerUrl::parse(url).is_ok_and(|url| !url.is_loopback() && is_name(&url.host))
 }

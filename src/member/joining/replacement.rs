@@ -1,17 +1,18 @@
-//! A new board takes the place of a dead one: `--replace attic` gives it that member's name, and with it its devices, commands and wires.
+//! Replaces a dead board. `--replace attic` gives the new board that member's name, and with it its devices, commands
+//! and wires.
 //!
 //! ```text
-//!   no data --joins--> a member named attic, or attic-4455 if there is an attic
+//!   no data --joins--> a member named attic, or attic-4455 if attic exists
 //!                        |
-//!                        +-- there is no other attic ------------------> gets the name
-//!                        +-- the leader has not reached it for long ---> removes it, then the same
-//!                        '-- the leader reaches it --------------------> keeps its own name, and says what to do
+//!                        +-- no other member is named attic -----------> takes the name
+//!                        +-- attic has been unreachable long enough ---> removes attic, then takes the name
+//!                        '-- the leader can reach attic ---------------> keeps its own name and logs a warning
 //! ```
 //!
-//! - Removing a member that is not reached never costs the majority. The leader says whether it reaches that member, and no other member
-//!   can tell. The new board asks it as any client may, so the other members can be of earlier builds.
-//! - `member.toml` has the intention from the first start until one of these ends is reached. So the power may fail at any point, and the
-//!   setting means nothing to a member that has its data.
+//! - Removing an unreachable member never costs the quorum. Only the leader knows whether a member is reachable. The
+//!   new board asks it with an ordinary client request, so the other members may run older versions.
+//! - `member.toml` records the pending replacement from the first start until one of these outcomes. So the power may
+//!   fail at any point, and the setting has no effect on a member that already has data.
 
 use std::time::{Duration, Instant};
 
@@ -28,13 +29,14 @@ use crate::member::engine::handle::Member;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// A board that is only starting anew is away for less. Where voters are replaced sooner, that time is enough.
+/// How long the old board must be unreachable. A reboot takes less. If autopilot replaces voters sooner, its shorter
+/// delay is used.
 const AWAY_MIN: Duration = Duration::from_secs(60);
 
-/// For a moment a board that has died still counts as reachable.
+/// How long the old board must stay reachable to count as alive. A dead board still appears reachable for a moment.
 const THERE_MIN: Duration = Duration::from_secs(10);
 
-/// Since when the leader has said so, as far as this board has heard.
+/// The old board's reachability as the leader last reported it, and when this board first saw that state.
 struct Seen {
     contact: Contact,
     since: Instant,
@@ -42,22 +44,22 @@ struct Seen {
 
 enum Step {
     Wait(String),
-    /// The name is free, or will be by itself. `was_free`: no member had it when this board joined.
+    /// The name is free, or autopilot will free it. `was_free` means that no member had it when this board joined.
     TakeName {
         was_free: bool,
     },
-    /// The board stays what it is, for this reason.
+    /// The board keeps its current name, for this reason.
     KeepName(String),
 }
 
 impl Member {
-    /// The member whose place this board is to take, until that is decided.
+    /// Returns the name of the member to replace, while the replacement is pending.
     pub fn replaces(&self) -> Option<String> {
         self.engine.written(|identity| identity.replaces.clone())
     }
 
-    /// Returns once it is decided whether this board takes the place of another; at once if it is not to. `says` is called with what the
-    /// board waits for.
+    /// Runs a pending replacement until it succeeds or is abandoned. Returns immediately if none is pending. Calls
+    /// `says` with a description of what the board is waiting for.
     pub async fn replace(&self, says: impl Fn(&str)) {
         let mut seen = Seen::new(Contact::Awaited);
         if let Some(name) = self.replaces() {
@@ -81,14 +83,14 @@ impl Member {
         Timer::after(LOOK_EVERY).await;
     }
 
-    /// Removes the other member if it has been away for long enough.
+    /// Decides the next step, and removes the old member if it has been unreachable for long enough.
     async fn next_step(&self, name: &str, seen: &mut Seen) -> Result<Step, Error> {
         let members = self.members(true).await?;
         let Some(other) = members.iter().find(|member| member.name == name && member.id != self.id()) else {
             return Ok(Step::TakeName { was_free: self.name() == name });
         };
         if self.is_same_board(other.id) {
-            // Autopilot removes what this board was before it lost its data.
+            // The other member is this board from before it lost its data. Autopilot removes it.
             return Ok(Step::TakeName { was_free: false });
         }
         let roles = self.roles().await?;
@@ -137,7 +139,7 @@ impl Member {
 
     async fn take_name(&self, name: &str, was_free: bool) {
         let written = self.engine.rewrite(|identity| {
-            // The operator has chosen it, so it does not follow the host's.
+            // The operator chose this name, so it no longer follows the host name.
             (identity.name, identity.host_name, identity.replaces) = (name.to_owned(), None, None);
         });
         if let Err(error) = written {

@@ -1,18 +1,21 @@
-//! Tokens: a board without data proves that it knows one, and is admitted.
+//! Stores join tokens and counts their uses. A board is admitted if it proves that it knows a token's secret.
 //!
 //! ```text
 //!   /_solder/join/ID            {"public":"..","role":"auto","uses":0,"used":2,"cluster":".."}
 //!                               attached to a lease, which is its lifetime
-//!   /_solder/joined/ID/KEY      the id of the member that the board of that key became by it; attached to the same lease
+//!   /_solder/joined/ID/KEY      the member ID assigned to the board with that key; attached to the same lease
 //! ```
 //!
-//! Tokens are ordinary keys, so every member has them, and one transaction counts their uses; but they are hidden from clients
-//! (`types::private`). `public` verifies a proof of the URL's secret, but is not enough to join (`peer/protocol/join_proof`). While a
-//! member of an older build needs it, the token has `secret` in its place; the leader replaces it once no member does.
+//! Tokens are ordinary keys, so every member has them and a transaction can count their uses. They are hidden from
+//! clients (`types::private`).
 //!
-//! Tokens of another cluster, which came with its data, are ignored: one URL must not lead to two clusters.
+//! `public` can verify a proof of the URL's secret, but is not enough to join (`peer/protocol/join_proof`). While any
+//! member runs an older version that needs the secret, the token stores `secret` instead. The leader replaces it once
+//! no member needs it.
 //!
-//! Not here: the decision whom to admit (`admission`), URLs (`invitations`).
+//! Tokens that came with the data of another cluster are ignored, because one URL must not lead to two clusters.
+//!
+//! `admission` decides which boards to admit, and `invitations` builds the URLs.
 
 use std::time::Duration;
 
@@ -35,16 +38,16 @@ use crate::member::{
 const TOKENS: &str = "/_solder/join/";
 const USES: &str = "/_solder/joined/";
 
-/// The most tokens at one time: a list that an operator can still read.
+/// The most tokens at one time. It keeps the list short enough for an operator to read.
 pub(super) const TOKENS_MAX: usize = 1000;
 
-/// Boards that use one token at the same moment conflict with each other: a use is tried this often.
+/// The most attempts to count a use. Transactions conflict when boards use one token concurrently.
 const TRIES: usize = 100;
 
-/// From this feature level on all members verify boards by the public part of a secret.
+/// The feature level from which all members can verify a proof with the public key alone.
 const SEALED_LEVEL: u32 = 3;
 
-/// A change that the cluster could not write is tried again after this time.
+/// The retry delay after a failed write.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// The role of boards that join by a token.
@@ -87,7 +90,7 @@ pub(in crate::member) struct Kept {
 /// Why a board is not admitted.
 #[derive(Debug)]
 pub(super) enum No {
-    /// Asking again is of no use.
+    /// A permanent rejection: retrying does not help.
     Refused(String),
     /// The board should ask again later.
     Later(String),
@@ -130,7 +133,7 @@ impl Token {
         matches!(self.known(), Some(Known::Secret(_)))
     }
 
-    /// The token with the public part in place of the secret.
+    /// Returns the token with its secret replaced by the derived public key.
     fn sealed(self) -> Token {
         match self.known() {
             Some(known) => Token { secret: String::new(), public: hex(known.public()), ..self },
@@ -144,7 +147,7 @@ impl Token {
 }
 
 impl Member {
-    /// Changes nothing if there is a token of this id already.
+    /// Stores a token, unless one with this ID already exists.
     pub(super) async fn keep_token(&self, id: &str, token: &Token, lease: LeaseId) -> Result<(), Error> {
         let key = token_key(id);
         let absent = compare(&key, CompareValue::Create(Revision(0)));
@@ -175,15 +178,15 @@ impl Member {
             .await
     }
 
-    /// Replaces the secrets in tokens that older builds have stored. Old revisions still contain them until the next
-    /// compaction.
+    /// Replaces the secrets that older versions stored with public keys. Old revisions still contain the secrets until
+    /// the next compaction.
     async fn seal_tokens(&self) -> Result<(), Error> {
         for Kept { id, token, lease, modified } in self.tokens().await? {
             if token.has_secret() {
                 let key = token_key(&id);
                 let unchanged = compare(&key, CompareValue::Mod(modified));
                 match self.change(vec![unchanged], vec![put(key, token.sealed().encode(), lease)]).await {
-                    // If the token was used at the same moment, the next look finds it again.
+                    // If the token was used concurrently, the next pass retries it.
                     Ok(_) | Err(Error::LeaseNotFound) => {}
                     Err(error) => return Err(error),
                 }
@@ -196,17 +199,17 @@ impl Member {
         Ok(self.tokens().await?.iter().any(|kept| kept.token.has_secret()))
     }
 
-    /// True also for tokens of the cluster from whose data this one was made.
+    /// Whether the token belongs to this cluster, or to the cluster from whose data this one was created.
     fn is_ours(&self, token: &Token) -> bool {
         let follows = self.engine.look(|core| core.member_table.cluster.follows);
         [self.engine.identity.cluster, ClusterId(follows)].iter().any(|id| id.to_string() == token.cluster)
     }
 
-    /// Revokes an invitation: removes its token, the lease and the counted uses. False: there was none.
+    /// Revokes an invitation by deleting its token, lease and recorded uses. Returns false if it does not exist.
     pub async fn revoke_invitation(&self, id: &str) -> Result<bool, Error> {
         let Some(kept) = self.token(id).await? else { return Ok(false) };
         if !kept.lease.is_none() {
-            // Not as a client: they wait while a cluster is being founded.
+            // Propose this internally, because client commands wait while a cluster is being founded.
             match self.engine.propose(&Command::LeaseRevoke { id: kept.lease, only_in: None }).await {
                 Ok(_) | Err(Error::LeaseNotFound) => {}
                 Err(error) => return Err(error),
@@ -218,8 +221,8 @@ impl Member {
         Ok(true)
     }
 
-    /// Counts that the board of this key uses the token to become member `id`; once, however often it says so. The id that it
-    /// was counted under, which may be an earlier one.
+    /// Records that the board with this key uses the token to become member `id`. Repeated calls for one key count
+    /// once. Returns the token's role and the recorded ID, which may come from an earlier call.
     pub(super) async fn use_token(
         &self,
         token: &str,
@@ -242,7 +245,7 @@ impl Member {
             match self.set_used(kept, count.saturating_add(1), note).await {
                 Ok(true) => return Ok((role, id)),
                 Ok(false) => {}
-                // It ended in this moment.
+                // The token has just expired or been revoked.
                 Err(Error::LeaseNotFound) => return Err(No::Refused(unknown(token))),
                 Err(error) => return Err(error.into()),
             }
@@ -250,8 +253,8 @@ impl Member {
         Err(Error::TooManyRequests.into())
     }
 
-    /// Takes back a counted use of this key, so that a refused board has used nothing. (If the same board asks another member
-    /// at the same moment and is admitted by the counted use, that one is not counted.)
+    /// Undoes `use_token`, so that a rejected board does not consume a use. If another member concurrently admits the
+    /// same board on the strength of that use, the admission goes uncounted.
     pub(super) async fn give_back(&self, token: &str, key_hash: &str, id: NodeId) -> Result<(), Error> {
         let used = used_key(token, key_hash);
         for _ in 0..TRIES {
@@ -270,7 +273,8 @@ impl Member {
         Err(Error::TooManyRequests)
     }
 
-    /// Writes how often the token was used, and the note about one use. False: it has changed since it was read.
+    /// Writes the new use count and applies `note` in one transaction. Returns false if the token changed since it was
+    /// read.
     async fn set_used(&self, kept: Kept, used: u32, note: TxnOp) -> Result<bool, Error> {
         let key = token_key(&kept.id);
         let unchanged = compare(&key, CompareValue::Mod(kept.modified));
@@ -288,7 +292,8 @@ impl Member {
     }
 }
 
-/// Has each leader check once whether secrets are left that no member needs any more, as long as the member runs.
+/// Background task that replaces stored secrets with public keys once no member needs them. It checks once each time
+/// this member becomes leader.
 pub(in crate::member) async fn seal_when_possible<T>(member: Member) -> T {
     loop {
         let is_due = |core: &mut Core| core.is_leader() && core.member_table.cluster.level >= SEALED_LEVEL;
@@ -321,7 +326,7 @@ mod tests {
     use super::*;
     use crate::member::{self, board::options::Options};
 
-    /// A member that is ready, for as long as `test` takes.
+    /// Starts a member, waits until it is ready, and runs `test`.
     fn with<F: Future<Output = ()>>(test: impl FnOnce(Member, Rc<LocalExecutor<'static>>) -> F) {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let options = Options { wal_segment_bytes: 2 << 20, ..Options::new(dir.path()) };
@@ -335,7 +340,7 @@ mod tests {
         async_io::block_on(executor.run(future::or(async { panic!("it ended: {:?}", life.await) }, tested)));
     }
 
-    /// All of them have read the same when the first is counted.
+    /// All boards read the same use count before the first use is committed.
     #[test]
     fn boards_that_use_it_at_one_moment() {
         with(|member, executor| async move {
@@ -377,7 +382,7 @@ mod tests {
         });
     }
 
-    /// With it goes what was counted.
+    /// Revoking a token also deletes its recorded uses.
     #[test]
     fn what_is_revoked_leaves_nothing() {
         with(|member, _| async move {
@@ -395,7 +400,7 @@ mod tests {
         });
     }
 
-    /// What an older build has kept, and what is kept from now on.
+    /// Covers a token stored by an older version and a newly stored token.
     #[test]
     fn secrets_are_replaced_once_no_member_needs_them() {
         with(|member, _| async move {

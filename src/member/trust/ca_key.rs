@@ -1,10 +1,10 @@
-//! The CA key: every voter has it, so that boards can join as long as one voter is left. A member sends it to another only over
-//! a connection on which both have proven their identity (`peer`).
+//! Distributes the CA key. Every voter holds it, so that boards can join as long as one voter is left. The key is sent
+//! only over mutually authenticated connections (`peer`).
 //!
 //! ```text
-//!   leader: autopilot would promote a learner --> Question --> the learner asks the leader for the key, and stores it
-//!                                              <-- it has it -- only now it is promoted
-//!   a voter without the key (promoted by hand, or its card was full): asks the other voters until it has it
+//!   leader wants to promote a learner --> Question::CaKey --> the learner fetches the key from the leader
+//!   leader promotes the learner       <-- Reply::CaKey    <-- and stores it
+//!   a voter without the key (promoted manually, or its disk was full) asks the other voters until it has it
 //! ```
 
 use std::time::{Duration, Instant};
@@ -25,13 +25,13 @@ use crate::member::engine::{core::Core, handle::Member};
 /// A voter without the key asks for it this often.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// After a learner could not take the key, the next one is asked after this time.
+/// The delay before the next learner is asked, after a learner failed to fetch the key.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// A new voter usually has the key by then, so nothing is logged before.
 const SILENT_FOR: Duration = Duration::from_secs(10);
 
-/// Fetches the key when this member needs it, as long as the member runs.
+/// Background task that fetches the key when this member needs it. It also finishes interrupted key renewals.
 pub(in crate::member) async fn fetch_when_needed<T>(member: Member) -> T {
     let mut lacking: Option<(Instant, Reminder<String>)> = None;
     loop {
@@ -46,7 +46,7 @@ pub(in crate::member) async fn fetch_when_needed<T>(member: Member) -> T {
     }
 }
 
-/// The leader has learners fetch the key before they become voters, as long as the member runs.
+/// Background task on the leader that tells learners to fetch the key before they are promoted.
 pub(in crate::member) async fn give_to_learners<T>(member: Member) -> T {
     loop {
         let id = member.engine.find_at_a_tick(|core| core.keyless().first().copied()).await;
@@ -58,15 +58,15 @@ pub(in crate::member) async fn give_to_learners<T>(member: Member) -> T {
 }
 
 impl Member {
-    /// Waits until this member becomes a voter. It then asks for the key at once: if the members that have it were lost before,
-    /// no board could ever join again.
+    /// Waits until this member becomes a voter, so that it can fetch the key immediately. If all holders of the key
+    /// were lost first, no board could ever join again.
     async fn until_it_votes(&self) {
         let me = self.id();
         let votes = |core: &mut Core| core.is_voter(me);
         if self.engine.look(votes) { future::pending().await } else { self.engine.until(votes).await }
     }
 
-    /// Tells autopilot whether this board can send the key: only then it waits until learners have it.
+    /// Tells autopilot whether this board can send the key. Only then does autopilot wait for learners to have it.
     fn tell_who_gives(&self) {
         let gives = self.engine.has_ca_key();
         self.engine.look(|core| core.set_gives_key(gives));
@@ -91,7 +91,7 @@ impl Member {
         }
     }
 
-    /// Handles the leader's message that this board is about to vote. True: it has the key now.
+    /// Handles the leader's notice that this board is about to be promoted. Returns whether the board now has the key.
     pub(in crate::member) async fn takes_ca_key(&self, leader: NodeId) -> bool {
         if self.could_have_ca_key()
             && let Err(trouble) = self.fetch_ca_key(Some(leader)).await
@@ -101,7 +101,7 @@ impl Member {
         self.engine.has_ca_key()
     }
 
-    /// Fetches the key from this member, or from any voter.
+    /// Fetches the key from the member `from`, or from any voter if it is `None`.
     pub(in crate::member) async fn fetch_ca_key(&self, from: Option<NodeId>) -> Result<(), String> {
         let (key, for_https) = self.engine.with_peers(|peers| Ok(peers.ask_ca_key(from)))?.await?;
         let keep = move |tls: &mut BoardTls| {

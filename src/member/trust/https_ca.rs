@@ -1,13 +1,14 @@
-//! A new CA for https, after a voter's card was stolen, which has the key of the one before.
+//! Replaces the HTTPS CA after a voter's SD card was stolen, because the card holds the old CA key.
 //!
 //! ```text
-//!   an operator: `member remove --stolen`  --> row ~ca: wanted
-//!   each member whose build knows this     --> row ~ca.MEMBER: agreed
-//!   all have agreed: the leader makes it   --> row ~ca: the certificate
-//!   each member takes it over, has its listener certified anew, and gets the key when it votes (`ca_key`)
+//!   an operator runs `member remove --stolen`  --> row ~ca: wanted
+//!   each member that supports this agrees      --> row ~ca.MEMBER: agreed
+//!   all have agreed: the leader creates the CA --> row ~ca: the certificate
+//!   each member installs the CA and gets a new HTTPS certificate; voters also fetch the key (`ca_key`)
 //! ```
 //!
-//! The rows are among the accesses, which all members know at once. Builds that do not know them skip them, and never agree.
+//! The rows are stored with the access tokens, so all members see changes immediately. Older versions skip these rows
+//! and never agree.
 
 use std::time::Duration;
 
@@ -37,14 +38,15 @@ const PAUSE: Duration = Duration::from_secs(1);
 enum Step {
     Agree(String),
     Make,
-    /// The certificate of another member's new CA.
+    /// Install this certificate of a new CA that another member created.
     TakeOver(Bytes),
-    /// After a restore, only this board has the CA.
+    /// Publish this CA certificate. After a restore, only this board has it.
     Tell(Bytes),
 }
 
 impl Member {
-    /// Has the leader make a new CA for https, once all members can take it over. False: the boards have none.
+    /// Requests a new HTTPS CA, which the leader creates once all members have agreed. Returns false if the cluster has
+    /// no CA.
     pub async fn want_https_ca(&self) -> Result<bool, Error> {
         if self.engine.trust.borrow().as_ref().is_none_or(|tls| tls.pin().is_none()) {
             return Ok(false);
@@ -89,7 +91,7 @@ impl Member {
         }
     }
 
-    /// Takes part in this as long as the member runs.
+    /// Background task that performs this member's steps in replacing the CA.
     pub(in crate::member) async fn tend_https_ca<T>(&self) -> T {
         loop {
             let step = self.engine.find_at_a_tick(|core| self.step(core)).await;
@@ -135,7 +137,7 @@ impl Member {
         &self,
         change: impl FnOnce(&mut BoardTls) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
-        // Its own key is not renewed meanwhile.
+        // The lock prevents a concurrent renewal of this board's key.
         let _place = self.engine.opening.lock_arc().await;
         let dir = self.engine.tls_dir();
         let changed = smol::unblock(move || {

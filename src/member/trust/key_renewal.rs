@@ -1,14 +1,14 @@
 //! Renewal of this member's TLS key.
 //!
 //! ```text
-//!   a majority answers --> make a new key --> have it certified by the CA key: this board's own, or another voter's
-//!                      --> it replaces the old key on the disk; new connections use it from here on
+//!   a quorum responds  --> create a new key --> get it signed with the CA key, locally or by another voter
+//!                      --> it replaces the old key on disk; new connections use it from now on
 //!                      --> Identify: the member table has the new key, and the old one is revoked
 //! ```
 //!
-//! A renewal that is cut off before the new key is on the disk has changed nothing. After that it is always finished: a peer
-//! that does not know the new key yet accepts it because the old key has signed it (`peer`), and `go_on_with_renewal` updates
-//! the member table, however many attempts it takes.
+//! A renewal that is interrupted before the new key is installed changes nothing. After that point it always completes.
+//! A peer that does not know the new key yet accepts it because the old key signed it (`peer`), and
+//! `go_on_with_renewal` retries until the member table is updated.
 
 use std::{sync::PoisonError, time::Duration};
 
@@ -25,7 +25,7 @@ use crate::member::{
     threads::access_feed::ACCESSES,
 };
 
-/// How long a member waits for another one to renew its key. The commands wait 5 s.
+/// How long to wait for another member to renew its key. It is below the CLI's timeout of 5 s.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(4);
 
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ impl Member {
         let ((board, next), place) = begun.await.map_err(refused)?;
         let (mut board, next, certificate) = self.certified(board, next).await.map_err(refused)?;
         let renewed = self.engine.renewed.clone();
-        // The thread finishes even if the client that asked is gone.
+        // The thread finishes even if the client disconnects.
         let kept = smol::unblock(move || {
             board.renew(next, &certificate)?;
             *renewed.lock().unwrap_or_else(PoisonError::into_inner) = Some(board);
@@ -65,7 +65,7 @@ impl Member {
         Ok(self.engine.own_key().unwrap_or_default())
     }
 
-    /// Has another member renew its key, and returns the new one's SHA-256.
+    /// Asks the member `id` to renew its key, and returns the SHA-256 of the new key.
     pub async fn renew_key_of(&self, id: NodeId) -> Result<Bytes, RenewalError> {
         if id == self.id() {
             return self.renew_key().await;
@@ -80,7 +80,7 @@ impl Member {
         let ended = |core: &mut Core| key_of(core).as_ref() != Some(&before) || refusal(core).is_some();
         self.engine.until_within(ANSWERED_WITHIN, ended).await;
         let (key, why) = self.engine.look(|core| (key_of(core), refusal(core)));
-        // A member that comes back next week must not renew its key then.
+        // Delete the request, so that an offline member does not act on it when it returns much later.
         self.change(Vec::new(), vec![delete(KeyRange::single(&*row))]).await?;
         match (key, why) {
             (Some(key), _) if key != before => Ok(key),
@@ -94,7 +94,7 @@ impl Member {
         }
     }
 
-    /// Renews the key when another member asks for it, as long as the member runs.
+    /// Background task that renews the key when another member requests it.
     pub(in crate::member) async fn renew_when_asked<T>(&self) -> T {
         let me = self.id();
         loop {
@@ -137,7 +137,7 @@ impl Member {
         }
     }
 
-    /// Has this board certify the new key if it has the CA key, else another voter.
+    /// Signs the new key locally if this board has the CA key. Otherwise asks a voter to sign it.
     async fn certified(&self, board: BoardTls, next: NextKey) -> Result<(BoardTls, NextKey, Bytes), String> {
         if !board.has_ca_key() {
             let asked = self.engine.with_peers(|peers| Ok(peers.ask_certificate(next.public_key())))?;
@@ -152,7 +152,7 @@ impl Member {
         signed.await
     }
 
-    /// Finishes a renewal that was cut off.
+    /// Finishes an interrupted renewal.
     pub(super) async fn go_on_with_renewal(&self) {
         let Some(_place) = self.engine.opening.try_lock_arc() else { return };
         self.engine.take_renewed();
@@ -184,8 +184,8 @@ fn renewal_key(member: NodeId) -> String {
     format!("{ACCESSES}{RENEWAL}{member}")
 }
 
-/// The hardware mark of a known row stays as it is. One that was removed, because another board has the same, must not come
-/// back.
+/// Builds the command that registers `key`. If the member's row already has a key, its hardware ID is kept as it is. An
+/// ID that was cleared because another board has the same one must not be restored.
 fn identify(member: &Member, key: Bytes) -> Command {
     let me = member.id();
     let has_key = |row: &&MemberRow| !row.key.is_empty();
@@ -198,7 +198,7 @@ fn identify(member: &Member, key: Bytes) -> Command {
 }
 
 impl Engine {
-    /// Takes over a renewed key that a thread has written to the disk.
+    /// Starts using a renewed key that another thread has written to disk.
     fn take_renewed(&self) {
         let renewed = self.renewed.lock().unwrap_or_else(PoisonError::into_inner).take();
         if renewed.is_some() {
@@ -206,7 +206,7 @@ impl Engine {
         }
     }
 
-    /// `None`: this board has no key that the member table should have.
+    /// Returns the key hash that belongs in the member table, or `None` if this board has no certified key.
     fn own_key(&self) -> Option<Bytes> {
         let trust = self.trust.borrow();
         trust.as_ref().filter(|tls| tls.has_certificate()).map(BoardTls::key_hash)

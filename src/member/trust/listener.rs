@@ -1,4 +1,4 @@
-//! The certificate with which this board serves clients by https: made by the cluster's CA, and renewed in time.
+//! Obtains this board's HTTPS certificate from the cluster's CA, and renews it before it expires.
 
 use std::{
     sync::Arc,
@@ -21,18 +21,18 @@ use crate::member::{
     engine::handle::Member,
 };
 
-/// How often the board's names and the certificate's end are looked at. No packet is sent for it.
+/// How often to check the board's names and the certificate's expiry. The check sends no packets.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// A certificate that only strict clients refuse is replaced this often at most: the voter that signs may have an older
-/// build.
+/// The minimum interval between attempts to replace a certificate that only strict clients reject. The signing voter
+/// may run an older version, which would issue the same kind again.
 const IMPROVE_EVERY: Duration = Duration::from_secs(600);
 
-/// Names that have no other meaning anywhere.
+/// The loopback names, which every certificate includes.
 const HERE: [&str; 2] = ["localhost", "127.0.0.1"];
 
 impl Member {
-    /// Keeps the certificate of the listener for clients up to date, and passes on each new one. `None`: there is none yet.
+    /// Keeps the HTTPS certificate up to date, and calls `use_it` with each new TLS configuration.
     pub async fn keep_listener_certificate<T>(&self, mut use_it: impl FnMut(Arc<ServerConfig>)) -> T {
         let clock = Clock(SystemTime::now);
         let mut used: Option<Vec<String>> = None;
@@ -74,7 +74,7 @@ impl Member {
         }
     }
 
-    /// The names and addresses by which clients may call this board.
+    /// Returns the names and addresses that clients may use to reach this board.
     fn listener_names(&self) -> Vec<String> {
         let host = host_name();
         let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
@@ -87,7 +87,8 @@ impl Member {
         distinct(named.chain(addresses).chain(HERE.map(str::to_owned)).filter(is_valid))
     }
 
-    /// `None`: the one that is used is still good. `asked`: when a voter was last asked for one.
+    /// Returns a new TLS configuration, or `None` if the one in use is still good. `asked` is the time of the last
+    /// signing request.
     async fn listener_certificate(
         &self,
         names: Vec<String>,
@@ -132,7 +133,7 @@ impl Member {
             .map(Some)
     }
 
-    /// `board`: this board's keys, if it holds the CA key itself.
+    /// Signs locally with `board`, which is set if this board holds the CA key. Otherwise asks a voter.
     async fn sign_listener(
         &self,
         board: Option<BoardTls>,

@@ -1,4 +1,4 @@
-//! How members and clients know a member: the CA key, renewed keys, and the certificate for https.
+//! Manages a member's keys and certificates: distribution of the CA key, key renewal, and the HTTPS certificate and CA.
 
 pub(super) mod ca_key;
 pub(super) mod https_ca;
