@@ -1,32 +1,31 @@
-//! Finds the end of a response's body: by Content-Length, by chunks, or by the end of the connection. Works on bytes only.
-//!
-//! Not here: sockets.
+//! Finds the end of an HTTP response body: by Content-Length, by chunked encoding, or when the connection closes.
+//! It works on byte slices and does no I/O.
 
 use crate::input::chunked::Chunked;
 
-/// The framing of one body, and how far it has come.
+/// How the end of a body is marked, and how far decoding has progressed.
 #[derive(Debug)]
 pub(super) enum Framing {
-    /// This many bytes are still to come.
+    /// The number of bytes that remain.
     Length(u64),
     Chunked(Chunked),
     UntilClosed,
     Done,
 }
 
-/// The meaning of the first bytes of an input.
+/// What `Framing::next` found at the start of its input.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Piece {
-    /// This many bytes are consumed, of which the last ones are data.
+    /// `bytes` bytes were consumed. The last `data_bytes` of them are body data.
     Used { bytes: usize, data_bytes: usize },
-    /// More bytes are needed to tell.
+    /// More input is needed.
     More,
     /// The body is complete.
     End,
 }
 
 impl Framing {
-    /// Examines the input. Used bytes must not be passed again.
+    /// Decodes the start of `input`. The caller must not pass consumed bytes again.
     pub(super) fn next(&mut self, input: &[u8]) -> Result<Piece, &'static str> {
         let (bytes, data_bytes) = match self {
             Framing::Done | Framing::Length(0) => return Ok(Piece::End),
@@ -48,7 +47,7 @@ impl Framing {
         Ok(Piece::Used { bytes, data_bytes })
     }
 
-    /// May the connection end here?
+    /// Returns true if the connection can close now without truncating the body.
     pub(super) fn may_end(&self) -> bool {
         matches!(self, Framing::UntilClosed | Framing::Done | Framing::Length(0))
     }
@@ -58,7 +57,7 @@ impl Framing {
 mod tests {
     use super::*;
 
-    /// The body of an input that arrives `step` bytes at a time, and what is left behind its end.
+    /// Decodes input that arrives `step` bytes at a time. Returns the body and the number of bytes after it.
     fn decode(mut framing: Framing, bytes: &[u8], step: usize) -> Result<(Vec<u8>, usize), &'static str> {
         let (mut body, mut at, mut come) = (Vec::new(), 0, 0);
         loop {

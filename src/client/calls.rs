@@ -1,4 +1,4 @@
-//! The calls of the API, one method each.
+//! The typed methods of `Client`, one for each API call.
 
 use super::{Client, ClientError, KeepAlive, Leaders, Stream, Turn, Watch};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 type Reply<T> = Result<T, ClientError>;
 type Answer<C> = Reply<<C as Call>::Response>;
 
-/// Methods that take their request, and, behind `()`, those whose request has no fields.
+/// Generates `Client` methods. With `(request)` each takes a request. `()` is for requests without fields.
 macro_rules! methods {
     ((request) $($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
         impl Client {
@@ -39,17 +39,17 @@ methods! { (request)
     lease_revoke: LeaseRevokeRequest;
     lease_time_to_live: LeaseTimeToLiveRequest;
     member_add: MemberAddRequest;
-    /// Removes a member, and tells by which invitations it could join again.
+    /// Removes a member. The response lists the invitations with which it could join again.
     member_end: MemberEndRequest;
     member_update: MemberUpdateRequest;
     member_promote: MemberPromoteRequest;
     cluster_set: ClusterSetRequest;
-    /// Solder's own: makes a URL by which boards join.
+    /// Creates an invite URL with which boards can join. Solder extension.
     invite: InviteRequest;
     invite_revoke: InviteRevokeRequest;
-    /// Solder's own: makes a URL by which another machine uses the store.
+    /// Creates an access token, as a URL with which another machine can log in. Solder extension.
     access_new: AccessNewRequest;
-    /// Revokes an access, and tells what goes on after its end.
+    /// Revokes an access token. Reports the wires to outputs it could control, and the boards that still accept it.
     access_end: AccessEndRequest;
     user_add: AuthUserAddRequest;
     user_get: AuthUserGetRequest;
@@ -69,17 +69,17 @@ methods! { (request)
 
 methods! { ()
     leases: LeaseLeasesRequest;
-    /// The members as the asked one knows them, with the keys of their https.
+    /// Lists the members known to the member that responds, with the hashes of their HTTPS keys.
     known_members: MemberListRequest;
-    /// Solder's own: the member that is asked makes itself a new key.
+    /// Makes the member that receives the request generate a new key. Solder extension.
     member_renew_key: MemberRenewKeyRequest;
-    /// Solder's own: the cluster's settings.
+    /// Returns the cluster-wide settings. Solder extension.
     cluster_settings: ClusterSettingsRequest;
-    /// Solder's own: why members have their roles.
+    /// Returns the reason for each member's role. Solder extension.
     cluster_roles: ClusterRolesRequest;
     invites: InviteListRequest;
     accesses: AccessListRequest;
-    /// The URL by which commands on the asked board reach the other boards.
+    /// Returns the login URL that commands on the responding board use to reach the other boards.
     access_own: AccessOwnRequest;
     auth_enable: AuthEnableRequest;
     auth_disable: AuthDisableRequest;
@@ -91,7 +91,7 @@ methods! { ()
 }
 
 impl Client {
-    /// Events from `start_revision` on, or from now on if it is zero.
+    /// Watches for events from `start_revision`, or from now if it is zero.
     pub fn watch(&self, request: rpc::WatchCreateRequest) -> Watch<'_> {
         Watch::new(self, request)
     }
@@ -100,34 +100,34 @@ impl Client {
         KeepAlive::new(self, lease)
     }
 
-    /// A place in the queue for a lock or an election, on a lease of its own.
+    /// Grants a dedicated lease, and returns a `Turn` with which to queue for a lock or an election.
     pub async fn turn(&self, name: &[u8], value: Bytes, ttl_s: i64) -> Reply<Turn<'_>> {
         Turn::new(self, name, value, ttl_s).await
     }
 
-    /// The leaders of an election, beginning with the current one.
+    /// Observes the leaders of an election, starting with the current leader.
     pub fn leaders(&self, name: &[u8]) -> Leaders<'_> {
         Leaders::new(self, name)
     }
 
-    /// Solder's own: has any member make itself a new key.
+    /// Makes the member with this ID generate a new key. Solder extension.
     pub async fn member_renew_key_of(&self, id: u64) -> Answer<rpc::MemberRenewKeyOfRequest> {
         self.call(&rpc::MemberRenewKeyOfRequest { id }).await
     }
 
-    /// The store as a stream of `SnapshotResponse`s; the last holds the sha256 of what the others hold.
+    /// Streams a snapshot as `SnapshotResponse` messages. The last one holds the SHA-256 of the preceding data.
     pub async fn snapshot(&self) -> Reply<Stream> {
         self.snapshot_with_invitations(b"").await
     }
 
-    /// The same with the cluster's invitations. `authority` proves that the caller has the CA key.
+    /// Like `snapshot`, but includes the cluster's invitations. `authority` proves that the caller has the CA key.
     pub async fn snapshot_with_invitations(&self, authority: &[u8]) -> Reply<Stream> {
         let request = rpc::FullSnapshotRequest { authority: authority.into() };
         self.stream(rpc::FullSnapshotRequest::TARGET.path, &rpc::encode(&request)).await
     }
 }
 
-/// With the types of earlier versions, whose fields programs name.
+/// These methods keep the message types of older versions. New fields would break programs that name every field.
 impl Client {
     pub async fn member_list(&self, request: &rpc::MemberListRequest) -> Reply<rpc::MemberListResponse> {
         self.ask(rpc::MemberListRequest::TARGET, request).await

@@ -1,4 +1,4 @@
-//! One connection: sends a request and reads its response, then the next.
+//! One HTTP/1.1 client connection. It sends a request and reads the response before it sends the next request.
 
 use std::{
     future::poll_fn,
@@ -25,12 +25,12 @@ const HEAD_BYTES_MAX: usize = 64 * 1024;
 const HEADERS_MAX: usize = 64;
 const READ_BYTES: usize = 16 * 1024;
 
-/// How a dead server is detected.
+/// TCP keepalive settings, which detect a dead server.
 #[derive(Clone, Copy, Debug)]
 pub struct Keepalive {
-    /// Silence before the first probe, and between two.
+    /// The idle time before the first probe, and the interval between probes.
     pub time: Duration,
-    /// The connection counts as dead after this time without an answer.
+    /// The connection is considered dead if a probe gets no response for this long.
     pub timeout: Duration,
 }
 
@@ -57,12 +57,12 @@ pub(super) struct Head {
 
 pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
-    /// The time after which the server wants to be asked again, if the last response had one.
+    /// The `Retry-After` header of the last response, if it had one.
     pub(super) retry_after_s: Option<u32>,
     wire: Wire,
-    /// In place of the endpoint's.
+    /// Overrides the endpoint's `Authorization` header.
     pub(super) authorization: Option<String>,
-    /// Received bytes that are not used yet.
+    /// Received bytes that have not been parsed yet.
     input: Vec<u8>,
     /// The framing of the current response.
     framing: Framing,
@@ -71,7 +71,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Tries all addresses of the endpoint's name.
+    /// Connects to the endpoint, trying each address that its name resolves to.
     pub(super) async fn open(
         endpoint: &Endpoint,
         timeout: Duration,
@@ -102,12 +102,12 @@ impl Connection {
         })
     }
 
-    /// Can the connection still be used: it is open, and has no unexpected input?
+    /// Returns true if the connection can be reused: it is open and has no unexpected input.
     pub(super) fn is_fresh(&mut self) -> bool {
         self.keep && self.input.is_empty() && matches!(self.framing, Framing::Done) && self.wire.is_silent()
     }
 
-    /// The certificates that the server has shown, DER.
+    /// The certificate chain that the server presented, in DER.
     pub(super) fn shown(&self) -> Vec<Vec<u8>> {
         self.wire.shown()
     }
@@ -214,11 +214,11 @@ async fn secured(endpoint: &Endpoint, socket: Async<TcpStream>) -> io::Result<Wi
     Wire::secure(socket, endpoint.name(), security).await
 }
 
-/// Sends small requests at once, and detects a dead server although nothing is being sent.
+/// Disables Nagle's algorithm, and enables TCP keepalive to detect a dead server while the connection is idle.
 fn configure(stream: &TcpStream, keepalive: Keepalive) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
-    // The kernel counts in whole seconds, from 1.
+    // The kernel takes whole seconds, at least 1.
     let time = keepalive.time.max(Duration::from_secs(1));
     sockopt::set_tcp_keepidle(stream, time)?;
     sockopt::set_tcp_keepintvl(stream, time)?;
@@ -251,7 +251,7 @@ fn parse_head(input: &[u8]) -> Result<Option<(usize, Head)>, &'static str> {
         },
     };
     let keep = !close && !matches!(framing, Framing::UntilClosed);
-    // A date is left out: the clock of a board may not be set.
+    // The date form of `Retry-After` is ignored, because a board's clock may not be set.
     let retry_after_s = value(response.headers, "retry-after").and_then(|seconds| seconds.parse().ok());
     Ok(Some((used, Head { status, retry_after_s, framing, keep })))
 }

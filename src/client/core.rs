@@ -21,21 +21,21 @@ use crate::{
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// At least one.
+    /// Must not be empty.
     pub endpoints: Vec<Endpoint>,
-    /// For connecting to one endpoint.
+    /// The timeout for connecting to one endpoint.
     pub dial_timeout: Duration,
-    /// For a whole response, once connected. Streams have no timeout.
+    /// The timeout for a complete response, once connected. Streams have no timeout.
     pub command_timeout: Duration,
     pub keepalive: Keepalive,
-    /// The header `Authorization`, in place of those of the endpoints.
+    /// An `Authorization` header that overrides the credentials of the endpoints.
     pub authorization: Option<String>,
-    /// The largest response, or line of a stream.
+    /// The size limit for a response, or for one line of a stream.
     pub answer_bytes_max: usize,
 }
 
 impl Options {
-    /// etcdctl's timeouts. The largest response fits into the free memory of a small board, even while it is decoded.
+    /// Uses etcdctl's timeouts. The size limit lets a response fit in a small board's free memory while it is decoded.
     pub fn new(endpoints: Vec<Endpoint>) -> Options {
         Options {
             endpoints,
@@ -48,16 +48,16 @@ impl Options {
     }
 }
 
-/// etcd's metadata for calls that fail at once if there is no leader.
+/// etcd's request metadata that makes a call fail immediately if there is no leader.
 const WANTS_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
 
 /// The slowest link on which a bulk transfer does not time out.
 const BULK_BYTES_PER_SECOND: u64 = 16 << 10;
 
-/// A client of one cluster, for one thread. Simultaneous calls each have a connection of their own.
+/// A single-threaded client of one cluster. Each concurrent call uses its own connection.
 pub struct Client {
     options: Options,
-    /// Calls fail at once if there is no leader, instead of waiting for one.
+    /// If true, calls fail immediately when there is no leader, instead of waiting for one.
     wants_leader: bool,
     /// The timeout of a call grows with the bytes that it transfers.
     is_bulk: bool,
@@ -65,9 +65,9 @@ pub struct Client {
 }
 
 struct State {
-    /// The endpoint to ask first: the one that has answered last.
+    /// The index of the endpoint to try first, normally the one that responded last.
     current: usize,
-    /// How often that has changed.
+    /// The number of failovers: how often `current` has changed.
     moves: u64,
     /// A connection that is kept open between calls.
     idle: Option<Connection>,
@@ -87,7 +87,7 @@ impl Client {
         Client { options, wants_leader: false, is_bulk: false, state }
     }
 
-    /// A client with the same options whose calls fail at once if the asked member knows no leader.
+    /// Returns a client with the same options whose calls fail immediately if the member knows of no leader.
     pub fn impatient(&self) -> Client {
         Client { wants_leader: true, ..Client::new(self.options.clone()) }
     }
@@ -97,7 +97,7 @@ impl Client {
         Client { is_bulk: true, ..self }
     }
 
-    /// A client of this endpoint only, with the same options.
+    /// Returns a client with the same options that uses only this endpoint.
     pub fn of(&self, endpoint: &Endpoint) -> Client {
         let options = Options { endpoints: vec![endpoint.clone()], ..self.options.clone() };
         Client { wants_leader: self.wants_leader, ..Client::new(options) }
@@ -107,13 +107,15 @@ impl Client {
         &self.options
     }
 
-    /// How often another endpoint has become the one to ask first.
+    /// The number of failovers: how often the preferred endpoint has changed.
     pub(crate) fn moves(&self) -> u64 {
         self.state.borrow().moves
     }
 
-    /// Asks the next endpoint next time, after one has failed that was asked when there were this many moves. Simultaneous calls fail
-    /// at the same endpoint, so only the first of them moves: the second would move back to it if there are two.
+    /// Fails over to the next endpoint. `moves` is the value that `moves()` returned before the failed call.
+    ///
+    /// Concurrent calls fail at the same endpoint, so only the first of them fails over. With two endpoints, a second
+    /// failover would return to the failed endpoint.
     pub(super) fn move_on(&self, moves: u64) {
         let mut state = self.state.borrow_mut();
         if state.moves == moves {
@@ -123,7 +125,7 @@ impl Client {
         }
     }
 
-    /// Makes any call, and returns its response.
+    /// Sends any non-streaming request, and returns its response.
     pub async fn call<C: Call>(&self, request: &C) -> Result<C::Response, ClientError> {
         self.ask(C::TARGET, request).await
     }
@@ -143,7 +145,7 @@ impl Client {
         };
         let (connection, moves, answer) = self.ask_in_turn(&request, kind, time, goes_on).await?;
         let decoded = rpc::decode(&answer).map_err(|error| not_understood(&connection, &error));
-        // The connection is kept for the next call, unless another endpoint is to be asked first by now.
+        // Keep the connection for the next call, unless the client has failed over in the meantime.
         let mut state = self.state.borrow_mut();
         if state.moves == moves {
             state.idle = Some(connection);
@@ -151,8 +153,8 @@ impl Client {
         decoded
     }
 
-    /// Asks one endpoint after the other, as long as `goes_on` permits that for the error of the last one. Waits this long for each
-    /// answer. Returns it with its connection, and how many moves there were before.
+    /// Tries the endpoints in turn, and moves to the next one if `goes_on` returns true for the error. `time` is the
+    /// timeout per endpoint. Returns the connection, the value of `moves()` before the request, and the response body.
     async fn ask_in_turn(
         &self,
         request: &Request<'_>,
@@ -164,7 +166,7 @@ impl Client {
         loop {
             let mut connection = match self.connect_but(&mut asked).await {
                 Ok(connection) => connection,
-                // The error of an endpoint that has answered says more than that the others are unreachable.
+                // An error from an endpoint that accepted the connection is more useful than "unreachable".
                 Err(error) => return Err(failed.unwrap_or(error)),
             };
             let moves = self.moves();
@@ -188,13 +190,13 @@ impl Client {
         }
     }
 
-    /// Requests a page from the first reachable endpoint. It is asked only once, because the request may change something.
+    /// Requests a plain HTTP path from the first reachable endpoint. Never retries, because it may have side effects.
     pub async fn page(&self, method: &str, path: &str) -> Result<String, ClientError> {
         self.page_in_turn(method, path, self.options.command_timeout, |_| false).await
     }
 
-    /// Requests a page, of the next endpoint if one has no leader, and waits this long for each. A request that may change something is
-    /// sent again only after such a refusal.
+    /// Like `page`, but fails over if an endpoint has no leader. `time` is the timeout per endpoint. A GET is retried
+    /// after any transient error. Other methods are retried only if the server rejected the request as unavailable.
     pub async fn page_of_led(&self, method: &str, path: &str, time: Duration) -> Result<String, ClientError> {
         let goes_on = |error: &ClientError| match error {
             _ if method == "GET" => error.is_transient(),
@@ -219,17 +221,17 @@ impl Client {
         Ok(String::from_utf8_lossy(&page).into_owned())
     }
 
-    /// The certificates that the first reachable endpoint shows, DER.
+    /// Returns the certificate chain of the first reachable endpoint, in DER.
     pub async fn certificates(&self) -> Result<Vec<Vec<u8>>, ClientError> {
         Ok(self.connect().await?.shown())
     }
 
-    /// Opens a stream at the first endpoint that answers.
+    /// Opens a stream at the first reachable endpoint.
     pub async fn stream(&self, path: &str, body: &[u8]) -> Result<Stream, ClientError> {
         self.stream_with(path, &[], body).await
     }
 
-    /// A stream that ends when its member loses its leader, so that the caller can continue elsewhere.
+    /// Opens a stream that ends when the member loses its leader, so that the caller can fail over.
     pub async fn led_stream(&self, path: &str, body: &[u8]) -> Result<Stream, ClientError> {
         self.stream_with(path, &[WANTS_LEADER], body).await
     }
@@ -242,7 +244,7 @@ impl Client {
     ) -> Result<Stream, ClientError> {
         let mut connection = self.connect().await?;
         let request = Request { method: "POST", path, headers, content_type: JSON, body };
-        // etcd sends the head of a response with its first message, which may take long.
+        // No timeout here: etcd sends the response head with the first message, which may take a long time.
         let status =
             connection.ask(&request).await.map_err(|error| broken(&connection, &error, Kind::Read))?;
         if status == 200 {
@@ -274,7 +276,7 @@ impl Client {
         self.connect_but(&mut BTreeSet::new()).await
     }
 
-    /// The same, without the endpoints in `asked`, to which the tried ones are added: so a call waits for no endpoint twice.
+    /// Like `connect`, but skips the endpoints in `asked` and adds those it tries. A call thus tries each only once.
     async fn connect_but(&self, asked: &mut BTreeSet<usize>) -> Result<Connection, ClientError> {
         let idle = self.state.borrow_mut().idle.take();
         let first = self.state.borrow().current;
@@ -302,7 +304,7 @@ impl Client {
     }
 }
 
-/// Without Rust's `(os error 111)`.
+/// Formats an I/O error without Rust's `(os error 111)` suffix.
 pub(crate) fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error") {
@@ -344,13 +346,14 @@ fn not_understood(connection: &Connection, error: &rpc::ParseError) -> ClientErr
     ClientError::Broken { endpoint: connection.endpoint.to_string(), what, unknown: false }
 }
 
-/// The server's error, with its own text if there is one, and the time to wait if the server gives it.
+/// Converts an error response to a `ClientError`. Includes the server's message and retry delay, if present.
 fn refusal(status: u16, retry_after_s: Option<u32>, body: &[u8]) -> ClientError {
     let mut failure = match rpc::decode::<rpc::StreamMessage<Failure>>(body) {
         Ok(rpc::StreamMessage { error: Some(failure), .. }) => failure,
         _ => rpc::decode(body).unwrap_or_default(),
     };
-    // What to do about missing rights and too many wrong passwords is known to the server alone. Other explanations are asked for when they are needed.
+    // Only the server knows how to fix missing permissions or too many wrong passwords, so use its explanation.
+    // Explanations of other errors are requested on demand.
     let lacks_login = failure.message == AuthError::UserNameEmpty.to_string();
     let wait = retry_after_s.map(|seconds| format!("try again in {seconds} s"));
     if failure.message.is_empty() {

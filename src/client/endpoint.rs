@@ -1,4 +1,4 @@
-//! The address of a member: `host:port`, `http://host:port`, `https://[::1]:2379`.
+//! Parses and resolves the client address of a member: `host:port`, `http://host:port`, `https://[::1]:2379`.
 
 use std::{
     fmt,
@@ -12,7 +12,7 @@ use crate::input;
 
 const PORT: u16 = 2379;
 
-/// An address of the cluster, printed as it was given.
+/// The address of one member. It is displayed as the user wrote it.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     given: String,
@@ -20,11 +20,11 @@ pub struct Endpoint {
     port: u16,
     is_tls: bool,
     security: Option<Arc<Security>>,
-    /// See `at`.
+    /// Fixed addresses to connect to, set by `at`. If empty, `host` is resolved.
     places: Vec<SocketAddr>,
 }
 
-/// They lead to the same place, whatever is shown there.
+/// Compares only the URL. TLS settings, credentials and fixed addresses are ignored.
 impl PartialEq for Endpoint {
     fn eq(&self, other: &Endpoint) -> bool {
         (&self.given, &self.host, self.port, self.is_tls)
@@ -40,27 +40,27 @@ impl Endpoint {
         &self.host
     }
 
-    /// Begins with `https://`.
+    /// Returns true if the URL starts with `https://`.
     pub fn is_tls(&self) -> bool {
         self.is_tls
     }
 
-    /// It begins with `https://`, and nothing says yet which servers are trusted there.
+    /// Returns true if the endpoint uses HTTPS but has no trust settings yet.
     pub fn lacks_security(&self) -> bool {
         self.is_tls && self.security.is_none()
     }
 
-    /// The same endpoint, for https.
+    /// Sets the trust settings and credentials to use for HTTPS.
     pub fn secured(self, security: &Arc<Security>) -> Endpoint {
         Endpoint { security: Some(security.clone()), ..self }
     }
 
-    /// The same endpoint, but the connection goes to one of these addresses, whatever its name means.
+    /// Makes the client connect to one of these addresses instead of resolving the host name.
     pub fn at(self, places: Vec<SocketAddr>) -> Endpoint {
         Endpoint { places, ..self }
     }
 
-    /// For another endpoint of the same cluster.
+    /// Returns the TLS settings and credentials, for use with another endpoint of the same cluster.
     pub fn shared_security(&self) -> Option<Arc<Security>> {
         self.security.clone()
     }
@@ -78,7 +78,7 @@ impl Endpoint {
         }
     }
 
-    /// A host name is resolved on a helper thread.
+    /// Returns the addresses to connect to. A host name is resolved on a helper thread.
     pub async fn resolve(&self) -> std::io::Result<Vec<SocketAddr>> {
         if !self.places.is_empty() {
             return Ok(self.places.clone());

@@ -1,12 +1,12 @@
-//! Why a call failed.
+//! The error type of client calls.
 
-/// The error of a call without a response.
+/// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// The server's error: a gRPC code and etcd's text.
+    /// The server returned an error, with a gRPC code and etcd's message.
     #[error("{message}")]
     Refused { code: u32, message: String },
-    /// No endpoint could be connected to, so nothing was sent. Each endpoint with its reason.
+    /// No endpoint accepted a connection, so nothing was sent. Lists each endpoint with its error.
     #[error("cannot connect to {}", list_attempts(.0))]
     Unreachable(Vec<(String, String)>),
     /// The connection broke, or the response was invalid.
@@ -14,7 +14,7 @@ pub enum ClientError {
     Broken {
         endpoint: String,
         what: String,
-        /// A write was under way: it may have taken effect, or may still do so.
+        /// True if a write was in flight. It may have taken effect, or may still do so.
         unknown: bool,
     },
     /// No response in time. A write may have taken effect, or may still do so.
@@ -43,7 +43,7 @@ impl ClientError {
     /// The number is gRPC's ABORTED.
     pub const HISTORY_CHANGED: u32 = 10;
 
-    /// Can another member succeed?
+    /// Returns true if a retry at another member may succeed.
     pub fn is_transient(&self) -> bool {
         match self {
             ClientError::Refused { code, .. } => *code == ClientError::UNAVAILABLE,

@@ -1,4 +1,4 @@
-//! Keeps a lease alive, by any endpoint.
+//! Renews a lease periodically, and fails over to other endpoints when needed.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use async_io::Timer;
 use super::{Client, ClientError, core::within};
 use crate::rpc::{self, LeaseKeepAliveRequest, LeaseKeepAliveResponse, StreamCall};
 
-/// A lease is renewed when a third of its time is over, as etcd's client does.
+/// A lease is renewed after a third of its TTL, as in etcd's client.
 const THIRDS: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -25,17 +25,18 @@ impl<'a> KeepAlive<'a> {
         KeepAlive { client, lease, ends: None, next: None }
     }
 
-    /// Of a lease of `ttl` that was just granted.
+    /// For a lease that was just granted. `asked` is when the grant was requested.
     pub(super) fn granted(client: &'a Client, lease: i64, asked: Instant, ttl: Duration) -> KeepAlive<'a> {
         KeepAlive { client, lease, ends: asked.checked_add(ttl), next: asked.checked_add(ttl / THIRDS) }
     }
 
-    /// When the lease may expire, unless it is renewed. `None`: it has not been renewed yet.
+    /// The earliest time at which the lease can expire. `None` if it has not been renewed yet.
     pub fn ends(&self) -> Option<Instant> {
         self.ends
     }
 
-    /// Renews the lease when it is time. `None`: it has expired, or could not be renewed during its whole TTL.
+    /// Waits until renewal is due, then renews the lease. Returns `None` if the lease has expired, or could not be
+    /// renewed within its TTL.
     pub async fn next(&mut self) -> Result<Option<LeaseKeepAliveResponse>, ClientError> {
         if let Some(next) = self.next {
             Timer::at(next).await;
@@ -64,13 +65,13 @@ impl<'a> KeepAlive<'a> {
         }
     }
 
-    /// The longest time for one attempt: half of what the lease has left, so that another endpoint can still be asked.
+    /// The timeout for one attempt: half of the remaining TTL, which leaves time to try another endpoint.
     fn patience(&self, now: Instant) -> Duration {
         let left = self.ends.map(|ends| ends.saturating_duration_since(now) / 2);
         left.map_or(Duration::MAX, |left| left.max(PAUSE))
     }
 
-    /// Renews the lease now, once. Its TTL is 0 if there is no such lease.
+    /// Renews the lease once, immediately. The response has a TTL of 0 if the lease does not exist.
     pub async fn once(&self) -> Result<LeaseKeepAliveResponse, ClientError> {
         let request = rpc::encode(&LeaseKeepAliveRequest { id: self.lease });
         let exchange = async {

@@ -1,4 +1,4 @@
-//! The leaders of an election, by any endpoint.
+//! Observes the leader of an election, and fails over to another endpoint if the stream breaks.
 
 use std::time::Duration;
 
@@ -10,16 +10,16 @@ use crate::{
     types::Bytes,
 };
 
-/// The pause before another endpoint is asked.
+/// The delay before trying another endpoint.
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub struct Leaders<'a> {
     client: &'a Client,
     request: Vec<u8>,
     stream: Option<Stream>,
-    /// Has an endpoint ever accepted the request? Until then an error is returned at once.
+    /// True once an endpoint has accepted the request. Until then, errors are returned instead of retried.
     begun: bool,
-    /// The key and its mod revision as they were returned last.
+    /// The key and mod revision that were returned last, to skip duplicates after a reconnect.
     told: Option<(Bytes, i64)>,
 }
 
@@ -29,7 +29,7 @@ impl<'a> Leaders<'a> {
         Leaders { client, request, stream: None, begun: false, told: None }
     }
 
-    /// The leader with its value, then each new value and each new leader.
+    /// Returns the current leader and its value. Later calls wait for a new value or a new leader.
     pub async fn next(&mut self) -> Result<LeaderResponse, ClientError> {
         loop {
             let moves = self.client.moves();
@@ -43,7 +43,7 @@ impl<'a> Leaders<'a> {
                     }
                 }
                 Err(error) => {
-                    // A server has no answer as long as there is no leader to tell of.
+                    // A server sends nothing while the election has no leader, so it may have accepted the request.
                     self.begun |= matches!(error, ClientError::Broken { .. });
                     if !self.begun || !error.is_transient() {
                         return Err(error);

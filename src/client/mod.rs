@@ -1,4 +1,4 @@
-//! An HTTP client of the v3 API, for everything that talks to a cluster from outside: the commands, and agents on other boards.
+//! An HTTP client for the v3 API. The CLI and agents on other boards use it to reach a cluster from outside.
 //!
 //! ```text
 //!   Client --call--> Connection (one kept alive) --> the endpoint that answered last, else the next in turn
@@ -6,13 +6,15 @@
 //!     +--stream--> Stream --line by line--> Watch, snapshot <-----+
 //! ```
 //!
-//! - A connection is tried at all endpoints in turn. A write that was sent is never sent again: if its connection breaks, the error
-//!   says that the outcome is unknown. A read is repeated at another endpoint.
-//! - Only streams wait without a limit; everything that is held in memory as a whole has a size limit.
-//! - By https, an endpoint needs `Endpoint::secured`. Secrets are sent only to servers that it trusts.
-//! - A `Watch` continues where it was, at any endpoint: no event is lost or repeated. It fails if the cluster was restored or replaced.
+//! - The client tries all endpoints in turn until one accepts the connection.
+//! - A failed read is retried at another endpoint. A write that may have taken effect is never retried: if its
+//!   connection breaks, the error says that the outcome is unknown.
+//! - Only streams wait without a timeout. Everything that is buffered in memory has a size limit.
+//! - An HTTPS endpoint needs `Endpoint::secured`. Its credentials are sent only to servers that it trusts.
+//! - A `Watch` resumes at any endpoint without losing or repeating events. It fails if the cluster was restored or
+//!   replaced.
 //!
-//! Not here: the meaning of messages, output, exit codes.
+//! The callers interpret the messages, print output and choose exit codes.
 
 mod body;
 mod calls;

@@ -1,4 +1,5 @@
-//! A single request outside the v3 API, on a connection of its own: for a discovery service, which has etcd's v2 protocol.
+//! Sends a single HTTP request outside the v3 API, on a dedicated connection. Discovery services need this, because
+//! they use etcd's v2 protocol.
 
 use std::{io, time::Duration};
 
@@ -26,7 +27,8 @@ pub struct PlainAnswer {
     pub body: Vec<u8>,
 }
 
-/// `timeout` includes connecting. Errors: one line with the endpoint and the problem.
+/// Sends the request and reads the response. `timeout` includes connecting. An error is one line that names the
+/// endpoint and the problem.
 pub async fn ask_plain(
     endpoint: &Endpoint,
     request: PlainRequest<'_>,
@@ -47,7 +49,7 @@ pub async fn ask_plain(
     answered.await.map_err(|error| format!("{endpoint}: {error}"))
 }
 
-/// The status with which a page answers. Redirects are not followed, and the body is not read.
+/// Sends a GET and returns the status code. Does not follow redirects or read the body.
 pub async fn ask_status(endpoint: &Endpoint, path: &str, timeout: Duration) -> Result<u16, String> {
     let headers = &[("Connection", "close")];
     let asked = Request { method: "GET", path, headers, content_type: "", body: b"" };

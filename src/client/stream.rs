@@ -1,16 +1,16 @@
-//! A response that continues: one JSON document a line.
+//! Reads a streaming response, which has one JSON document per line.
 
 use std::io;
 
 use super::{ClientError, connection::Connection, core::failed};
 use crate::rpc::{self, Message, StreamMessage, Value};
 
-/// Dropping it ends the call.
+/// An open streaming call. Dropping it ends the call.
 pub struct Stream {
     connection: Connection,
     /// Received bytes after the last line.
     rest: Vec<u8>,
-    /// This many bytes of `rest` are known to have no line end.
+    /// The number of bytes at the start of `rest` that were already searched for a newline.
     looked: usize,
     ended: bool,
     line_bytes_max: usize,
@@ -32,7 +32,7 @@ impl Stream {
         }
     }
 
-    /// The next message of a stream that has to go on. `end`: the error if it has ended.
+    /// Like `next`, for a stream that should never end. If it does, returns an error with the text `end`.
     pub(super) async fn next_of_endless<M: Message + Value>(&mut self, end: &str) -> Result<M, ClientError> {
         self.next().await?.ok_or_else(|| self.broken(end))
     }
@@ -42,7 +42,7 @@ impl Stream {
         &self.connection.endpoint
     }
 
-    /// The next line that is not empty. The last one may lack its end.
+    /// Returns the next non-empty line. The last line may lack its newline.
     async fn line(&mut self) -> Result<Option<Vec<u8>>, ClientError> {
         loop {
             if let Some(line) = self.take_line() {

@@ -1,4 +1,4 @@
-//! A turn in a queue of keys below a name, as locks and elections have it (see `recipes`), by any endpoint.
+//! The client side of locks and elections: queues a key under a name and waits until it is the oldest (see `recipes`).
 //!
 //! ```text
 //!   lease --> key NAME/LEASE --> is there an older key? --no--> the turn has come
@@ -6,8 +6,9 @@
 //!                                 +------+  a watch for its end
 //! ```
 //!
-//! Every step can be repeated at another endpoint: the lease keeps its key and its place. A server that accepts connections but no
-//! longer answers is noticed by `lost`, which renews the lease: `wait` then asks the endpoint that has renewed it.
+//! Every step can be retried at another endpoint, because the lease preserves the key and its position in the queue.
+//! `lost` renews the lease, so it detects a server that accepts connections but no longer responds. `wait` then
+//! switches to the endpoint that renewed the lease.
 
 use std::time::{Duration, Instant};
 
@@ -25,29 +26,30 @@ use crate::{
     types::{Bytes, KeyRange},
 };
 
-/// For a transaction: that is what the key has.
+/// Builds a transaction condition that requires the `target` of `key` to equal `operand`.
 pub(crate) fn equal(key: &Bytes, target: CompareTarget, operand: CompareOperand) -> Compare {
     Compare { result: CompareResult::Equal, target, key: key.clone(), operand, range_end: Bytes::new() }
 }
 
-/// The pause before another endpoint is asked.
+/// The delay before trying another endpoint.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// One client's entry in the queue for a lock or an election.
 pub struct Turn<'a> {
     client: &'a Client,
     lease: i64,
     ttl: Duration,
-    /// When the lease was asked for.
+    /// When the lease was requested.
     asked: Instant,
     queue: KeyRange,
     key: Bytes,
     value: Bytes,
-    /// The lease was renewed, and the endpoint to ask is another one than before.
+    /// Raised when the lease was renewed after a failover to another endpoint.
     moved: Signal,
 }
 
 impl<'a> Turn<'a> {
-    /// Grants a lease of `ttl_s` seconds for it.
+    /// Grants a lease of `ttl_s` seconds. The key is not created until `wait` is called.
     pub(super) async fn new(
         client: &'a Client,
         name: &[u8],
@@ -62,12 +64,13 @@ impl<'a> Turn<'a> {
         Ok(Turn { client, lease, ttl, asked, queue, key, value, moved: Signal::new() })
     }
 
-    /// Returns when the lease has ended, or is about to, because it could not be renewed. To be polled all the while.
+    /// Keeps the lease alive, and must be polled continuously. Returns when the lease has expired, or is about to
+    /// expire because it could not be renewed.
     pub async fn lost(&self) -> ClientError {
         let mut keep_alive = KeepAlive::granted(self.client, self.lease, self.asked, self.ttl);
         let mut known = self.client.moves();
         loop {
-            // The rest of the time is for the holder to stop before another one begins.
+            // Give up a tenth of the TTL early, so that the holder can stop before the next holder starts.
             let last = keep_alive.ends().unwrap_or(self.asked) - self.ttl / 10;
             let late = returning(Timer::at(last), Ok(None));
             match or(keep_alive.next(), late).await {
@@ -83,13 +86,13 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Waits for the turn. Returns the key with its create revision, as a linearizable read has found it.
+    /// Waits until the key is first in the queue. Returns a linearizable read of the key, with its create revision.
     pub async fn wait(&self) -> Result<RangeResponse, ClientError> {
         loop {
             let moves = self.client.moves();
             match self.attempt().await {
                 Ok(Some(held)) => return Ok(held),
-                // The key was deleted, but not the lease: it goes to the end of the queue.
+                // The key was deleted, but the lease still exists. Queue again at the end.
                 Ok(None) => {}
                 Err(error) if error.is_transient() => {
                     log::debug!("waiting for {}: {error}", self.key.escape_ascii());
@@ -101,7 +104,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// `None`: the key is gone.
+    /// Queues the key and waits for all older keys. Returns `None` if the key was deleted in the meantime.
     async fn attempt(&self) -> Result<Option<RangeResponse>, ClientError> {
         let created = self.enter().await?;
         while let Some((before, revision)) = self.before(created).await? {
@@ -130,7 +133,7 @@ impl<'a> Turn<'a> {
         })
     }
 
-    /// The newest of the older keys, and the revision at which it was there.
+    /// Returns the key just ahead in the queue, and the revision of the read that found it.
     async fn before(&self, created: i64) -> Result<Option<(KeyValue, i64)>, ClientError> {
         let KeyRange { key, range_end } = self.queue.clone();
         let request = RangeRequest {
@@ -160,20 +163,20 @@ impl<'a> Turn<'a> {
                 Err(ClientError::Refused { code: ClientError::HISTORY_CHANGED, .. }) => return Ok(()),
                 response => response?,
             };
-            // A watch is canceled if its history is compacted: the next look tells the rest.
+            // The watch is canceled if its history was compacted. The caller then reads the queue again.
             if response.canceled || response.events.iter().any(|event| event.kind == EventType::Delete) {
                 return Ok(());
             }
         }
     }
 
-    /// Returns when the lease was renewed by another endpoint than before.
+    /// Returns when the lease has been renewed after a failover to another endpoint.
     pub(crate) async fn elsewhere(&self) -> Result<(), ClientError> {
         self.moved.raised().await;
         Ok(())
     }
 
-    /// Ends the lease, and the key with it. No longer tried than the lease lasts by itself.
+    /// Revokes the lease, which deletes the key. Retries for at most one TTL, after which the lease expires anyway.
     pub async fn end(&self) -> Result<(), ClientError> {
         within(self.ttl, self.revoke()).await
     }
@@ -195,7 +198,7 @@ impl<'a> Turn<'a> {
     }
 }
 
-/// In etcdctl's words.
+/// The error for an expired lease, with etcdctl's message.
 fn expired() -> ClientError {
     ClientError::Refused { code: ClientError::NOT_FOUND, message: "session expired".to_owned() }
 }

@@ -1,11 +1,12 @@
-//! A watch that outlives its connections.
+//! A watch that resumes after a lost connection, without losing or repeating events.
 //!
-//! It knows the next revision that it needs, and asks the next endpoint for exactly that. A revision with many events comes in
-//! fragments, so that it need not be held as a whole. If the connection breaks between two fragments, the revision is sent
-//! again, and the events that were already returned are skipped: their order is the same everywhere.
+//! The watch tracks the next revision that it needs, and resumes from there at the next endpoint. A revision with
+//! many events arrives in fragments, to limit memory use. If the connection breaks between two fragments, the server
+//! sends the whole revision again. The watch skips the events that it already returned, which works because all
+//! members order them identically.
 //!
-//! After a restore, the same revision numbers describe other changes. So each new connection first checks that the cluster still has
-//! the history that the watch has seen.
+//! After a restore, the same revision numbers refer to different changes. Each new connection therefore first checks
+//! that the cluster still has the history that the watch has seen.
 
 use std::time::Duration;
 
@@ -33,13 +34,13 @@ pub struct Watch<'a> {
     /// The number of events of that revision that were already returned.
     told: usize,
     stream: Option<Stream>,
-    /// The number of next events in the stream that were already returned.
+    /// The number of upcoming events to skip, because they were returned before the reconnect.
     repeats: usize,
-    /// Has an endpoint ever answered? Until then an unreachable one is an error.
+    /// True once an endpoint has responded. Until then, connection errors are returned instead of retried.
     begun: bool,
     /// Called with the reason, once each time the connection is lost.
     lost: Option<fn(&ClientError)>,
-    /// Ask for the progress when the stream opens.
+    /// If true, send a progress request when the stream opens.
     progress: bool,
     pause: Duration,
     seen: Seen,
@@ -62,19 +63,19 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Also waits if no endpoint can be reached at first. `lost` is called when it begins to wait.
+    /// Makes the watch retry even if no endpoint is reachable at first. `lost` is called at the start of each outage.
     pub fn patient(mut self, lost: fn(&ClientError)) -> Watch<'a> {
         (self.begun, self.lost) = (true, Some(lost));
         self
     }
 
-    /// For a watch that continues a read: the first connection also checks that the history is still the same.
+    /// For a watch that follows a read: makes the first connection check the history against `seen`, too.
     pub(crate) fn after(self, seen: Seen) -> Watch<'a> {
         Watch { seen, ..self }
     }
 
-    /// The next message: events, progress, or (`canceled`) the last one. The message that the watch was created comes once.
-    /// Cancel-safe.
+    /// Returns the next message: events, a progress notification, or a final message with `canceled` set. The
+    /// `created` message is not repeated after a reconnect. Cancel-safe.
     ///
     /// Fails with the code [`ClientError::HISTORY_CHANGED`] if the cluster was restored or replaced.
     pub async fn next(&mut self) -> Result<WatchResponse, ClientError> {
@@ -98,14 +99,14 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Requests a message without events that reports the progress, unless an event comes first. HTTP/1.1 cannot send a request
-    /// on an open stream, so a new one is opened at the same revision.
+    /// Requests a progress notification, which arrives unless an event comes first. HTTP/1.1 cannot send a request on
+    /// an open stream, so this reopens the stream at the same revision.
     pub fn request_progress(&mut self) {
         self.progress = true;
         self.stream = None;
     }
 
-    /// `None`: nothing new for the caller.
+    /// Reads one message, connecting first if needed. Returns `None` if it has nothing new for the caller.
     async fn attempt(&mut self) -> Result<Option<WatchResponse>, ClientError> {
         if self.stream.is_none() {
             let mut body = rpc::encode(&WatchRequest::Create(self.request.clone()));
@@ -135,7 +136,7 @@ impl<'a> Watch<'a> {
         Ok(if again && !response.canceled { None } else { Some(response) })
     }
 
-    /// Removes events that were already returned. True: there were no others.
+    /// Removes the events that were already returned. Returns true if the message had only such events.
     fn pass_over(&mut self, response: &mut WatchResponse) -> bool {
         let known = self.repeats.min(response.events.len());
         self.repeats -= known;
@@ -149,7 +150,7 @@ impl<'a> Watch<'a> {
         true
     }
 
-    /// Remembers how far a message has come.
+    /// Moves the resume position past this message.
     fn advance(&mut self, response: &WatchResponse) {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let last = response.events.last().map(revision_of);
@@ -160,7 +161,7 @@ impl<'a> Watch<'a> {
             return;
         }
         let needed = match last {
-            // The header may be ahead of history that is still to come.
+            // Do not use the header's revision: it may be ahead of events that are still to come.
             Some(last) => last + 1,
             None if response.created && self.request.start_revision == 0 => revision + 1,
             // A progress message: all events up to the header's revision were sent.
@@ -173,10 +174,10 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Evidence of the history that a client has seen.
+/// A fingerprint of the history that a client has seen, used to detect a restored or replaced cluster.
 #[derive(Default)]
 pub(crate) struct Seen {
-    /// 0: no cluster has identified itself yet.
+    /// 0 until the first response header has been seen.
     cluster_id: u64,
     revision: i64,
     /// The newest value: its key, mod revision and checksum. It reveals a restore even after the revision has caught up.
@@ -198,7 +199,8 @@ impl Seen {
         }
     }
 
-    /// The reads are linearizable, so a member that is merely behind does not look like a restore.
+    /// Fails if the cluster's history no longer matches. The reads are linearizable, so a lagging member is not
+    /// mistaken for a restore.
     async fn verify(&self, client: &Client, readable_key: &Bytes) -> Result<(), ClientError> {
         if self.cluster_id == 0 {
             return Ok(());

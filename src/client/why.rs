@@ -1,4 +1,5 @@
-//! Finds out why a call got no answer: each endpoint reports its status at once, with or without a leader.
+//! Diagnoses a call that got no response by asking every endpoint for its status. A member reports its status
+//! immediately, even without a leader.
 
 use std::time::Duration;
 
@@ -14,19 +15,19 @@ use crate::{
 /// An endpoint, and its response.
 type Report = (String, Result<Vec<Condition>, ClientError>);
 
-/// The timeout for each endpoint; all are asked at the same time. A status waits for nothing.
+/// The timeout for each endpoint. It can be short, because a status request never blocks. All are queried in parallel.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 impl Client {
-    /// The members on which the cluster has agreed. Without a leader, those that the asked member knows, at once.
+    /// Returns the linearizable member list. Without a leader, immediately falls back to one member's local list.
     ///
-    /// True: the latter, which may be outdated.
+    /// The flag is true for the local list, which may be stale.
     pub async fn members(&self) -> Result<(MemberListResponse, bool), ClientError> {
         match self.impatient().member_list(&MemberListRequest { linearizable: true }).await {
             Ok(list) => Ok((list, false)),
             Err(error @ ClientError::Unreachable(_)) => Err(error),
             Err(error) if error.is_transient() => {
-                // A running member answers this at once.
+                // A running member responds to this immediately.
                 let list = self.quick().member_list(&MemberListRequest { linearizable: false }).await;
                 // The first error is more informative.
                 list.map(|list| (list, true)).map_err(|_| error)
@@ -35,7 +36,8 @@ impl Client {
         }
     }
 
-    /// The conditions that the first reachable member knows of. Older versions and etcd are asked for their status instead.
+    /// Returns the conditions that the first reachable member knows of. For older versions and etcd, derives them from
+    /// the status.
     pub async fn conditions(&self) -> Result<Vec<Condition>, ClientError> {
         let status = match self.call(&ConditionsRequest {}).await {
             Err(ClientError::Refused { .. }) => self.status().await?,
@@ -67,7 +69,7 @@ impl Client {
         join_all(self.options().endpoints.iter().map(ask)).await
     }
 
-    /// A client for calls that a member answers by itself.
+    /// Returns a client with a short timeout, for calls that a member serves locally.
     fn quick(&self) -> Client {
         let command_timeout = ANSWER_MAX.min(self.options().command_timeout);
         Client::new(Options { command_timeout, ..self.options().clone() })
@@ -85,7 +87,7 @@ fn explain(answers: &[Report]) -> Option<String> {
                 "it accepts connections but does not answer: check whether its process is stopped or its disk is stuck"
                     .to_owned()
             }
-            // It answers, but does not support this call: another build, or another server.
+            // The server responds, but does not support this call. It is another version, or not Solder.
             Err(ClientError::Refused { .. }) => return None,
             Err(error) => error.to_string(),
         };

@@ -1,4 +1,4 @@
-//! The bytes of a connection, plain or encrypted, and what a client needs for https.
+//! The client's transport, plain TCP or TLS, and its HTTPS settings.
 
 use std::{
     io,
@@ -15,18 +15,18 @@ use rustls::{CertificateError, ClientConfig, pki_types::ServerName};
 
 use crate::tls::{ClientCertificate, Trust, UNKNOWN_BOARD};
 
-/// How a client recognizes servers, and what it shows them.
+/// A client's HTTPS settings: which servers it trusts, and which credentials it sends.
 #[derive(derive_more::Debug)]
 // The secrets must never appear in a log.
 #[debug("Security")]
 pub struct Security {
     config: Arc<ClientConfig>,
-    /// The header `Authorization`.
+    /// The value of the `Authorization` header.
     authorization: Option<String>,
 }
 
 impl Security {
-    /// `authorization` is sent by https only. Errors: the certificate and its key do not fit.
+    /// `authorization` is sent only over HTTPS. Fails if the client certificate does not match its key.
     pub fn new(
         trust: &Trust,
         own: Option<ClientCertificate>,
@@ -40,12 +40,13 @@ impl Security {
     }
 }
 
+/// A connected socket, with or without TLS.
 pub(super) enum Wire {
     Plain(Async<TcpStream>),
     Tls(Box<TlsStream<Async<TcpStream>>>),
 }
 
-/// What both kinds of connection can do.
+/// The I/O traits that plain and TLS streams have in common.
 pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
@@ -73,7 +74,7 @@ impl Wire {
         }
     }
 
-    /// The certificates that the server has shown, DER. Empty: it has shown none.
+    /// The certificate chain that the server presented, in DER. Empty if there is none.
     pub(super) fn shown(&self) -> Vec<Vec<u8>> {
         let chain = match self {
             Wire::Plain(_) => None,
@@ -82,7 +83,7 @@ impl Wire {
         chain.unwrap_or_default().iter().map(|der| der.to_vec()).collect()
     }
 
-    /// Nothing was received, and the server has not closed it.
+    /// Returns true if no data is waiting and the server has not closed the connection.
     pub(super) fn is_silent(&mut self) -> bool {
         let mut context = Context::from_waker(Waker::noop());
         match self {
@@ -90,16 +91,16 @@ impl Wire {
                 let seen = socket.get_ref().peek(&mut [0]);
                 seen.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
             }
-            // What TLS sends for itself is no answer.
+            // TLS control messages do not count as data, so read through the TLS layer.
             Wire::Tls(stream) => Pin::new(stream).poll_read(&mut context, &mut [0]).is_pending(),
         }
     }
 }
 
-/// Says in plain words why the server is not trusted.
+/// Replaces common TLS handshake errors with a plain explanation.
 fn explain(error: io::Error) -> io::Error {
     let why = match error.get_ref().and_then(|error| error.downcast_ref()) {
-        // The second: a CA of the same name has another key.
+        // `BadSignature` means that a CA with the same name but a different key signed it.
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         )) => {

@@ -1,10 +1,10 @@
-//! The head of a response, as bytes. Pure.
+//! Serializes the status line and headers of an HTTP/1.1 response. Does no I/O.
 
 use std::io::Write;
 
 use super::{Head, status::reason};
 
-/// Headers of every response, as in etcd's. `guard` decides which pages may really use this board.
+/// The CORS headers that every response carries, as in etcd. `guard` decides which web pages are actually allowed.
 const STANDING: &[u8] = b"Access-Control-Allow-Headers: accept, content-type, authorization\r\n\
 Access-Control-Allow-Methods: POST, GET, OPTIONS, PUT, DELETE\r\n\
 Access-Control-Allow-Origin: *\r\n";
@@ -16,11 +16,11 @@ pub(super) const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 pub(super) enum Extent {
     Length(usize),
     Chunked,
-    /// There is no body, or the end of the connection is its end.
+    /// There is no body, or the body ends when the connection closes.
     Untold,
 }
 
-/// The `Connection` header: none where the connection does what is usual for the protocol's version.
+/// The value of the `Connection` header. `Untold` omits the header, so the HTTP version's default applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Afterwards {
     Untold,
@@ -62,7 +62,7 @@ fn line(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     out.write_fmt(text).expect("memory takes all that is written");
 }
 
-/// Control characters must not reach the wire: a line end in a value could add headers or another response.
+/// Writes a header, replacing control characters with spaces. A newline in a value could inject headers or a response.
 fn header(out: &mut Vec<u8>, name: &str, value: &str) {
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b": ");

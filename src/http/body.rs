@@ -1,4 +1,4 @@
-//! Reads the body of a request as a whole.
+//! Reads a complete request body into memory.
 
 use std::io;
 
@@ -13,7 +13,7 @@ use super::{
 const GROWTH_BYTES_MIN: usize = 4 * BUFFER_BYTES;
 
 impl Connection {
-    /// A body of known length, at most `usize` because the caller has compared it with its bound.
+    /// Reads a body of known length. The caller has checked the length against its limit, so it fits in a `usize`.
     pub(super) async fn read_length(&mut self, length: usize) -> Result<Vec<u8>, BodyError> {
         let mut body = Vec::new();
         let come = self.unread().len().min(length);
@@ -31,7 +31,7 @@ impl Connection {
             if piece.data.len() as u64 + chunked.data_ahead() > (bytes_max - body.len()) as u64 {
                 return Err(BodyError::TooLarge { bytes_max });
             }
-            // The length is unknown, so any length has to fit.
+            // The total length is unknown, so reserve memory for the largest allowed body.
             if !has_share && body.len() + piece.data.len() + chunked.data_ahead() as usize > BODY_BYTES_FREE {
                 Box::pin(self.wait_for_body(bytes_max)).await?;
                 has_share = true;
@@ -80,7 +80,7 @@ impl Connection {
                 Err(_) => return Err(BodyError::Closed),
             }
         }
-        // The allocator may have given more room than requested, and bytes of the next request may be in it.
+        // The vector's capacity may exceed the body's length, so the read may include bytes of the next request.
         self.put_back(&body[length..]);
         body.truncate(length);
         Ok(())

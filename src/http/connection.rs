@@ -1,12 +1,12 @@
-//! A connection: serves one request after the other from the received bytes.
+//! The server side of an HTTP/1.1 connection. It buffers input, and serves the requests one after another.
 //!
 //! ```text
 //!   input:   processed | head | processed part of the body | unread: rest of the body, next requests
 //!                      ^head  ^                       at: --^
 //! ```
 //!
-//! Between requests a connection has no buffer. During a request its head stays in the input, so that the handler can read its
-//! parts.
+//! A connection holds no buffer between requests. During a request the head (request line and headers) stays in the
+//! input buffer, so that the handler can borrow from it.
 
 use std::{
     io::{self, IoSlice},
@@ -28,7 +28,7 @@ use super::{
 };
 use crate::system::{host_name, is_own_address};
 
-/// See the head of this file.
+/// One client connection and its input buffer.
 pub(super) struct Connection {
     pub shared: Rc<Shared>,
     pub link: Rc<Link>,
@@ -36,7 +36,7 @@ pub(super) struct Connection {
     input: Vec<u8>,
     head: Range<usize>,
     at: usize,
-    /// Bytes in memory for a WebSocket message.
+    /// The bytes reserved for the WebSocket message that is being received.
     held: usize,
     /// The client has closed its side.
     pub ended: bool,
@@ -61,7 +61,7 @@ impl Drop for Connection {
     }
 }
 
-/// The addresses and the host name are asked for each time: boards may get them after the start, or get new ones.
+/// Looks up the board's addresses and host name on every use, because they can appear or change after startup.
 struct ThisBoard<'h, H>(&'h H);
 
 impl<H: Handler> Own for ThisBoard<'_, H> {
@@ -78,11 +78,10 @@ impl<H: Handler> Own for ThisBoard<'_, H> {
 
 const EMPTY: Head<'static> = Head { status: 200, content_type: "", headers: &[] };
 
-/// Headers that pages may send to `/kv/` besides those that every response allows. Browsers combine the two lines.
+/// Extra request headers that web pages may send to `/kv/`. Browsers merge this line with the one in every response.
 const CONDITIONS: (&str, &str) = ("Access-Control-Allow-Headers", "if-match, if-none-match, last-event-id");
 
-/// The response to a browser that asks whether a page may send its request. Without `Access-Control-Request-Headers` it is
-/// exactly etcd's.
+/// Builds the response to a CORS preflight request. Without `Access-Control-Request-Headers` it is identical to etcd's.
 fn preflight(exchange: &Exchange<'_>) -> Head<'static> {
     match exchange.header("Access-Control-Request-Headers") {
         Some(_) => Head { headers: &[CONDITIONS], ..EMPTY },
@@ -90,9 +89,9 @@ fn preflight(exchange: &Exchange<'_>) -> Head<'static> {
     }
 }
 
-/// Serves a connection to its end. Returns it instead if the client speaks HTTP/2.
+/// Serves a connection until it ends. If the client speaks HTTP/2, returns the connection to the caller instead.
 pub(super) async fn run<H: Handler>(mut connection: Connection, handler: Rc<H>) -> Option<Connection> {
-    // Boxed, since it is over soon.
+    // The handshake future is boxed, so that its memory is freed once it completes.
     if connection.may_use_tls() {
         Box::pin(connection.meet()).await?;
     }
@@ -105,7 +104,7 @@ pub(super) async fn run<H: Handler>(mut connection: Connection, handler: Rc<H>) 
     if connection.begins_http2() {
         return Some(connection);
     }
-    // With TLS, the client sees that nothing was cut off.
+    // With TLS this sends close_notify, so the client knows that nothing was truncated.
     connection.link.end_output();
     None
 }
@@ -138,7 +137,7 @@ impl Connection {
         Connection { shared, link, id, input, head, at: 0, held: 0, ended: false, ends, needs_tls }
     }
 
-    /// Without a certificate nothing has to be told apart.
+    /// Returns true if the first byte must be inspected for TLS: there is a certificate, or this address requires TLS.
     fn may_use_tls(&self) -> bool {
         self.shared
             .handshakes
@@ -146,7 +145,7 @@ impl Connection {
             .is_some_and(|handshakes| self.needs_tls || handshakes.config().is_some())
     }
 
-    /// Shakes hands if the client speaks TLS. `None`: the connection is over.
+    /// Performs the TLS handshake if the client starts one. Returns `None` if the connection must be closed.
     async fn meet(&mut self) -> Option<()> {
         let handshakes = self.shared.handshakes.as_ref()?;
         match self.link.first_byte().await.ok()?? {
@@ -196,12 +195,12 @@ impl Connection {
         assert!(self.at <= self.input.len(), "consumed {} bytes of {}", self.at, self.input.len());
     }
 
-    /// Returns bytes that were read past the end of a body.
+    /// Puts bytes that were read past the end of a body back into the input buffer.
     pub(super) fn put_back(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
 
-    /// For another protocol: returns the unread input, and gives back all buffers.
+    /// Returns the unread input and releases the buffer. Used when switching to another protocol.
     pub(super) fn take_input(&mut self) -> Vec<u8> {
         let ahead = self.unread().to_vec();
         self.shared.pool.give(std::mem::take(&mut self.input));
@@ -235,7 +234,7 @@ impl Connection {
         }
     }
 
-    /// The client has sent the beginning of HTTP/2's preface, which looks like a request.
+    /// Returns true if the input starts with the HTTP/2 connection preface, which resembles a request line.
     fn begins_http2(&self) -> bool {
         cfg!(feature = "grpc") && self.unread().starts_with(b"PRI * HTTP/2.0\r\n\r\n")
     }
@@ -247,15 +246,15 @@ impl Connection {
         head
     }
 
-    /// Is it worth parsing the head again? Only after an empty line, or when the bytes have doubled, so that a head that
-    /// arrives byte by byte costs little and a malformed one is still refused early.
+    /// Returns true after an empty line, or when the input has doubled since the last parse. This keeps parsing cheap
+    /// when a head arrives byte by byte, and still rejects a malformed head early.
     fn is_worth_parsing(&self, parsed_at: usize) -> bool {
         let unread = self.unread();
         let new = &unread[parsed_at.saturating_sub(2)..];
         unread.len() >= 2 * parsed_at || new.windows(2).any(|pair| pair == b"\n\n" || pair == b"\n\r")
     }
 
-    /// Waits without a buffer.
+    /// Releases the input buffer, and waits until the socket is readable.
     async fn wait_for_more(&mut self) -> Option<()> {
         if self.ended || self.shared.is_stopping() {
             return None;
@@ -268,7 +267,7 @@ impl Connection {
         self.link.readable().await.ok()
     }
 
-    /// Reads what has arrived, or waits for it in the current phase. 0: the client has closed its side.
+    /// Reads more input, waiting under the current phase's timeout if needed. Returns 0 at the end of input.
     pub(super) async fn fill(&mut self) -> io::Result<usize> {
         loop {
             match self.try_fill() {
@@ -297,7 +296,7 @@ impl Connection {
         }
     }
 
-    /// Drops processed input. A head stays until its request is answered.
+    /// Drops processed input. The current request's head is kept.
     fn compact(&mut self) {
         self.input.drain(self.head.end..self.at);
         self.input.drain(..self.head.start);
@@ -305,7 +304,7 @@ impl Connection {
         self.at = self.head.end;
     }
 
-    /// For a long wait: keeps the head and the unread input, and gives the buffer back.
+    /// Before a long wait, copies the head and unread input to a small allocation and returns the buffer to the pool.
     fn keep_little(&mut self) {
         if self.input.capacity() >= BUFFER_BYTES {
             self.compact();
@@ -314,8 +313,8 @@ impl Connection {
         }
     }
 
-    /// Returns when the client is gone or has closed its side, when it has sent more ahead than is kept, or when the server
-    /// stops.
+    /// Returns when the client disconnects, closes its side or pipelines more than `AHEAD_BYTES_MAX`, or when the
+    /// server stops.
     pub(super) async fn closed(&mut self) {
         self.enter(Phase::Waiting);
         loop {
@@ -331,7 +330,7 @@ impl Connection {
         }
     }
 
-    /// Waits for the memory of a body with this many bytes, and of the values that are made of it.
+    /// Waits until memory is reserved for a body of this size and for the values decoded from it.
     pub(super) async fn wait_for_body(&mut self, bytes: usize) -> Result<(), BodyError> {
         self.link.keep(self.shared.share_for_body(bytes).await?);
         Ok(())
@@ -352,7 +351,7 @@ impl Connection {
         self.shared.release(shared_part(std::mem::take(&mut self.held)));
     }
 
-    /// Sends all parts. Returns once the system has them.
+    /// Sends all parts. Returns once the kernel has accepted them.
     pub(super) async fn send(&self, mut parts: &mut [IoSlice<'_>]) -> Result<(), Closed> {
         let phase = self.link.phase();
         let mut rest = None;
@@ -390,7 +389,7 @@ impl Connection {
         self.shared.guard.check(&caller, &ThisBoard(handler))
     }
 
-    /// Sends the reason, and ends the connection.
+    /// Sends a plain-text error response, and closes the connection.
     async fn refuse(&self, status: u16, text: &str) {
         let headers = &[("X-Content-Type-Options", "nosniff")];
         let head = Head { status, content_type: "text/plain; charset=utf-8", headers };
@@ -405,8 +404,8 @@ impl Connection {
         }
     }
 
-    /// Closing a socket with unread input resets the connection, and the response may be lost with it. So the client gets a
-    /// little time to stop sending.
+    /// Discards input for a short time before closing. Closing a socket with unread input resets the connection, and
+    /// the client could then lose the response.
     pub(super) async fn linger(&self) {
         self.link.end_output();
         self.enter(Phase::Linger);
@@ -429,7 +428,8 @@ impl Connection {
     }
 }
 
-/// The part of a message that counts against the common limit. Small ones are bounded by the number of connections.
+/// The part of a WebSocket message that counts against the server-wide limit. Small messages are exempt, because the
+/// connection limit bounds their total size.
 fn shared_part(held: usize) -> usize {
     held.saturating_sub(BUFFER_BYTES)
 }
@@ -460,7 +460,7 @@ mod tests {
         }
     }
 
-    /// What waits, waits in thousands: this is most of what an idle connection costs beside the system's own share.
+    /// There can be thousands of idle connections. This measures most of their memory cost outside the kernel.
     #[test]
     fn a_waiting_connection_is_small() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

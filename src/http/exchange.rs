@@ -1,4 +1,4 @@
-//! One request and its response, as a handler sees them.
+//! The handler's interface to one HTTP/1.1 request and its response.
 
 use std::{io::IoSlice, net::IpAddr};
 
@@ -19,6 +19,7 @@ use super::{
 /// The state of the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
+    /// Not started yet.
     Owed,
     /// Being sent, in chunks or, for HTTP/1.0, up to the end of the connection.
     Streaming {
@@ -42,7 +43,7 @@ pub struct Exchange<'a> {
     head: RequestHead,
     body: Body,
     answer: Answer,
-    /// The connection ends after this exchange, and the client was told so.
+    /// True if the connection closes after this exchange. The response tells the client.
     last: bool,
 }
 
@@ -57,17 +58,17 @@ impl<'a> Exchange<'a> {
         self.head.method(self.connection.head_bytes())
     }
 
-    /// As received, percent-encoded, without the query.
+    /// The path without the query, still percent-encoded.
     pub fn path(&self) -> &str {
         self.head.path(self.connection.head_bytes())
     }
 
-    /// As received, after the question mark.
+    /// The text after the question mark, still percent-encoded.
     pub fn query(&self) -> Option<&str> {
         self.head.query(self.connection.head_bytes())
     }
 
-    /// The first header of this name, in any case.
+    /// The value of the first header with this name, ignoring case.
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.head.header(self.connection.head_bytes(), name)
     }
@@ -87,7 +88,7 @@ impl<'a> Exchange<'a> {
         self.requester().is_forwarded()
     }
 
-    /// No web page has sent this request, or one that this server itself has served. `--cors` makes no difference.
+    /// Returns true unless a web page from another origin sent this request. `--cors` has no effect on the result.
     pub fn is_of_own_page(&self) -> bool {
         let is_own = |origin| guard::is_own(origin, self.header("host"), self.is_tls());
         let site = self.header("sec-fetch-site");
@@ -105,8 +106,8 @@ impl<'a> Exchange<'a> {
         self.connection.peer()
     }
 
-    /// The whole body, once; empty afterwards. Sends `100 Continue` first if the client waits for it. After an error the
-    /// handler sends its response, and the connection is closed.
+    /// Reads the whole body. Later calls return an empty body. Sends `100 Continue` first if the client expects it.
+    /// After an error the handler should still send a response, and then the connection is closed.
     pub async fn body(&mut self, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
         if self.body != Body::Unread {
             return Ok(Vec::new());
@@ -139,29 +140,29 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Returns when the client has closed its side or the server stops. Bytes of a next request wait. To be called after the
-    /// body is read. Cancel-safe.
+    /// Returns when the client closes its side or the server stops. Pipelined requests stay buffered. Call this only
+    /// after reading the body. Cancel-safe.
     pub async fn closed(&mut self) {
         self.connection.closed().await;
     }
 
-    /// The server is about to end, and answers only what has been asked already.
+    /// Returns true if the server is shutting down and only finishes requests that are in flight.
     pub fn is_stopping(&self) -> bool {
         self.connection.shared.is_stopping()
     }
 
-    /// What this server and those that share its counters have sent and received.
+    /// The byte counters of this server, which other servers may share.
     pub fn traffic(&self) -> &Traffic {
         &self.connection.shared.traffic
     }
 
-    /// To be awaited before a large part of a response is made that has already begun.
+    /// Returns the back-pressure handle. Wait on it before producing a large part of a response that has started.
     pub fn room(&self) -> Room {
         Room(self.connection.shared.clone())
     }
 
-    /// Keeps the memory of a large response until it is sent, or until the next call. While a share is kept, no other may be waited
-    /// for.
+    /// Holds the memory reservation of a large response until the response is sent or `keep` is called again. While
+    /// holding a share, the caller must not wait for another one.
     pub(crate) fn keep(&self, share: Option<Share>) {
         self.connection.link.keep(share);
     }
@@ -191,7 +192,7 @@ impl Exchange<'_> {
         self.send(out, body, b"").await
     }
 
-    /// Sends a buffer of the pool with what was written already, then the body and what ends it.
+    /// Sends `out`, `body` and `end` in that order, then returns `out` to the buffer pool.
     async fn send(&self, mut out: Vec<u8>, body: &[u8], end: &[u8]) -> Result<(), Closed> {
         let sent = if body.len() <= COPIED_BYTES_MAX {
             out.extend_from_slice(body);
@@ -220,7 +221,7 @@ impl Exchange<'_> {
         self.send(out, b"", b"").await
     }
 
-    /// A response was begun, and perhaps ended.
+    /// Returns true if a response has been started or completed.
     pub fn is_answered(&self) -> bool {
         self.answer != Answer::Owed
     }
@@ -242,7 +243,7 @@ impl Exchange<'_> {
         self.send(out, b"", b"").await
     }
 
-    /// Sends one chunk at once.
+    /// Sends one chunk immediately.
     pub async fn chunk(&mut self, bytes: &[u8]) -> Result<(), Closed> {
         // An empty chunk would end the response.
         if !self.in_chunks() || bytes.is_empty() || self.method() == "HEAD" {
@@ -253,7 +254,7 @@ impl Exchange<'_> {
         self.send(out, bytes, b"\r\n").await
     }
 
-    /// Begins one chunk of this many bytes, which follow by `write`, up to `end_chunk`.
+    /// Starts a chunk of this size. Send its data with `write`, then call `end_chunk`.
     pub async fn begin_chunk(&mut self, bytes: usize) -> Result<(), Closed> {
         if self.in_chunks() { self.write(format!("{bytes:x}\r\n").as_bytes()).await } else { Ok(()) }
     }
@@ -294,7 +295,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// Can the next request be found? Yes if the body was read, or if its rest is short and certain to arrive.
+    /// Returns true if the start of the next request can be found: the body was read, or it can be read and discarded.
     fn can_go_on(&self) -> bool {
         match (self.body, self.head.framing) {
             (Body::Read, _) => true,
@@ -305,7 +306,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// Called when the handler has returned. True: another request may follow. Rare cases are boxed, to keep this future small.
+    /// Finishes the exchange after the handler returns. Returns true if another request may follow. Rare cases are
+    /// boxed to keep this future small.
     pub(super) async fn end(&mut self) -> bool {
         if self.answer == Answer::Owed && Box::pin(self.confess()).await.is_err() {
             return false;

@@ -1,9 +1,10 @@
-//! Protects a board from web pages of other sites. Pure.
+//! Rejects requests that web pages of other sites make to a board. Does no I/O.
 //!
-//! A browser runs the code of any page inside the user's network. Two headers reveal such a page:
-//! - `Host`: a page that has pointed its own host name at this board (DNS rebinding, as in CVE-2018-5702) still sends that name.
-//!   So browsers are served only under the board's own names and addresses.
-//! - `Origin`: a page that uses the board's right name still sends its own origin.
+//! A browser runs any page's scripts inside the user's network. Two headers reveal such a request:
+//!
+//! - `Host`: a page that points its own host name at this board (DNS rebinding, as in CVE-2018-5702) still sends that
+//!   name. Browsers are therefore served only under the board's own names and addresses.
+//! - `Origin`: a page that uses the board's real name still sends its own origin.
 //!
 //! | `Host` | a browser | another program | another program, on loopback or with `--host-whitelist` |
 //! |---|---|---|---|
@@ -15,7 +16,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// See the head of this file. Each list has what its setting allows; `*` stands for all.
+/// Checks the `Host` and `Origin` headers. The lists come from `--host-whitelist` and `--cors`, and `*` allows all.
 pub struct Guard {
     hosts: Vec<String>,
     origins: Vec<String>,
@@ -32,11 +33,11 @@ pub struct Caller<'a> {
     pub user_agent: Option<&'a [u8]>,
 }
 
-/// The board's current names and addresses. Only asked if the request alone does not decide.
+/// Provides the board's current names and addresses. It is consulted only if the request alone is not conclusive.
 pub trait Own {
     fn has_address(&self, address: IpAddr) -> bool;
 
-    /// Names, or URLs with names; `kitchen` also stands for `kitchen.local`.
+    /// Returns host names, or URLs that contain them. `kitchen` also matches `kitchen.local`.
     fn names(&self) -> Vec<String>;
 }
 
@@ -142,7 +143,7 @@ fn host_of(url: &str) -> &str {
     }
 }
 
-/// Only addresses that are written as such: names are not resolved.
+/// Parses an IP address literal. Host names are not resolved.
 fn address_of(name: &str) -> Option<IpAddr> {
     match name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         Some(address) => Some(IpAddr::V6(address.parse::<Ipv6Addr>().ok()?).to_canonical()),
@@ -156,12 +157,12 @@ fn is_same(name: &str, other: &str) -> bool {
     !name.is_empty() && plain(name) == plain(other)
 }
 
-/// Is this the board's own name, or the same by multicast DNS?
+/// Returns true if `name` is `own`, or its mDNS form with `.local` appended.
 fn is_named(name: &str, own: &str) -> bool {
     is_same(name, own) || (!own.contains('.') && !own.is_empty() && is_same(name, &format!("{own}.local")))
 }
 
-/// Was the page served by this server itself, by the same scheme, host and port?
+/// Returns true if `origin` is this server itself, with the same scheme, host and port.
 pub(super) fn is_own(origin: &[u8], host: Option<&[u8]>, is_tls: bool) -> bool {
     let (scheme, port): (&[u8], &[u8]) = if is_tls { (b"https://", b":443") } else { (b"http://", b":80") };
     let without_default = |host: &[u8]| host.strip_suffix(port).unwrap_or(host).to_ascii_lowercase();
@@ -218,7 +219,7 @@ mod tests {
         }
     }
 
-    /// Those of `names` that are refused.
+    /// Returns the entries of `names` that the guard rejects.
     fn refused<'a>(guard: &Guard, to: IpAddr, agent: &str, names: &[&'a str]) -> Vec<&'a str> {
         let is_refused = |name: &&&str| guard.check(&caller(to, name, agent), &Kitchen).is_err();
         names.iter().filter(is_refused).copied().collect()
@@ -326,7 +327,7 @@ mod tests {
         }
     }
 
-    /// DNS rebinding: the page's own name leads to the board, so that the page is of the same origin.
+    /// DNS rebinding: the page's own host name resolves to the board, so the request is same-origin.
     #[test]
     fn a_rebound_name_is_refused() {
         for to in [LOOPBACK, LAN] {

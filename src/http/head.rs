@@ -1,4 +1,4 @@
-//! Parses the head of a request, and what it means for the connection. Pure.
+//! Parses a request head (request line and headers), and derives body framing and keep-alive from it. Does no I/O.
 //!
 //! ```text
 //!   POST /v3/kv/range?a=b HTTP/1.1\r\n     method, path, query, version
@@ -8,9 +8,13 @@
 //!   {}                                     body, not part of it
 //! ```
 //!
-//! Anything that two parsers could read differently is refused, never repaired (RFC 9112 section 11.2): a line end other than
-//! CR LF, a folded line, a length that is signed, repeated or beside a transfer coding, a coding other than `chunked`, no
-//! `Host` or two.
+//! To prevent request smuggling, anything that two parsers could read differently is rejected, never repaired
+//! (RFC 9112 section 11.2):
+//!
+//! - a line ending other than CR LF, or a folded line
+//! - a Content-Length that is signed, repeated, or combined with Transfer-Encoding
+//! - a transfer coding other than `chunked`
+//! - a missing or repeated `Host`
 
 use std::mem::MaybeUninit;
 
@@ -18,15 +22,15 @@ use httparse::{Error, Header, ParserConfig, Status};
 
 use super::limits::HEADERS_MAX;
 
-/// The place of a part within the head.
+/// A byte range within the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Span {
     start: u32,
     end: u32,
 }
 
-/// Headers of a request have the bits of their names, which depend on the length and the first letter, in any case. So most headers that
-/// are looked for are known to be absent.
+/// Hashes a header name to one bit, using its length and its lowercased first letter. The bits of all headers form a
+/// Bloom filter, so most lookups of absent headers need no scan.
 fn bit_of(name: &[u8]) -> u64 {
     let first = name.first().map_or(0, u8::to_ascii_lowercase);
     1 << ((name.len() * 7 + usize::from(first)) % 64)
@@ -39,14 +43,14 @@ pub enum Framing {
     Chunked,
 }
 
-/// A parsed head. It holds no bytes: its methods need those from which it was parsed.
+/// A parsed head. It stores only offsets, so its methods take the bytes from which it was parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHead {
     method: Span,
     path: Span,
     query: Option<Span>,
     headers: Span,
-    /// See `bit_of`.
+    /// A Bloom filter of the header names. See `bit_of`.
     names: u64,
     pub framing: Framing,
     /// Clients of HTTP/1.0 do not understand chunks.
@@ -122,7 +126,7 @@ fn lines_end_with_cr_lf(head: &[u8]) -> bool {
     memchr::memchr_iter(b'\n', head).all(|end| end > 0 && head[end - 1] == b'\r')
 }
 
-/// The place of a part within the head.
+/// Returns the byte range of `part`, which must be a slice of `head`.
 fn span(head: &[u8], part: &str) -> Span {
     let start = part.as_ptr() as usize - head.as_ptr() as usize;
     Span { start: offset(start), end: offset(start + part.len()) }
@@ -159,7 +163,7 @@ fn strip_scheme(target: &str) -> Option<&str> {
     (scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https")).then_some(rest)
 }
 
-/// What the headers mean for the connection.
+/// The values of the headers that affect framing, connection handling and validation.
 #[derive(Default)]
 struct Meaning<'a> {
     host: Option<&'a [u8]>,
@@ -242,12 +246,12 @@ impl<'a> Meaning<'a> {
     }
 }
 
-/// A host name or address with or without a port, without characters that another parser could split it at.
+/// Checks that `value` is a host with an optional port, and has no character at which another parser could split it.
 fn is_host(value: &[u8]) -> bool {
     value.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:[]%".contains(byte))
 }
 
-/// Only digits, and a number that fits.
+/// Parses a number that consists only of digits. Returns `None` on overflow.
 fn decimal(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() {
         return None;
@@ -274,7 +278,7 @@ impl RequestHead {
         text(head, self.method)
     }
 
-    /// As received, percent-encoded, without the query.
+    /// The path without the query, still percent-encoded.
     pub fn path<'b>(&self, head: &'b [u8]) -> &'b str {
         match text(head, self.path) {
             "" => "/",
@@ -282,18 +286,18 @@ impl RequestHead {
         }
     }
 
-    /// As received, after the question mark.
+    /// The text after the question mark, still percent-encoded.
     pub fn query<'b>(&self, head: &'b [u8]) -> Option<&'b str> {
         self.query.map(|query| text(head, query))
     }
 
-    /// The first header of this name, in any case.
+    /// The value of the first header with this name, ignoring case.
     pub fn header<'b>(&self, head: &'b [u8], name: &str) -> Option<&'b [u8]> {
         if self.names & bit_of(name.as_bytes()) == 0 {
             return None;
         }
         let (name, mut rest) = (name.as_bytes(), bytes(head, self.headers));
-        // Each request asks for several, so lines of other names are only skipped.
+        // Every request looks up several headers, so skip other lines without parsing them.
         while let Some(end) = memchr::memchr(b'\n', rest) {
             let line = &rest[..end];
             rest = &rest[end + 1..];

@@ -10,7 +10,7 @@ use std::{
 
 use super::tls::Certificate;
 
-/// Counts the bytes of all clients' connections: plain ones, as TLS carries them.
+/// Counts the bytes on all client connections. For TLS connections it counts the plaintext.
 #[derive(Debug, Default)]
 pub struct Traffic {
     pub(super) received: AtomicU64,
@@ -31,39 +31,39 @@ impl Traffic {
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub limits: Limits,
-    /// Servers can share it.
+    /// Several servers can share these counters.
     pub traffic: Arc<Traffic>,
     /// Host names that requests may use besides the board's own. Empty: programs that are not browsers may use any name, except
     /// on loopback. `*`: any, everywhere. See `guard`.
     pub host_whitelist: Vec<String>,
     /// Origins (`http://name:port`) whose web pages may use this board, besides its own. `*`: any.
     pub cors: Vec<String>,
-    /// Clients may use TLS, too, while there is a certificate. `None`: never.
+    /// While this holds a certificate, clients may also use TLS. `None` disables TLS permanently.
     pub certificate: Option<Certificate>,
 }
 
 /// The limits of a connection.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// For the request line and headers. A larger head is answered with 431.
+    /// The size limit for the request line and headers. A larger head gets status 431.
     pub head_bytes_max: usize,
-    /// An idle connection costs about 1 KB. One connection more is answered with 503 and closed.
+    /// Connections beyond this limit get status 503 and are closed. An idle connection costs about 1 KB.
     pub connections_max: usize,
-    /// For all large bodies together, each with the values that are made of it, until their requests are answered. Further ones
-    /// are read later, in the order in which they came. After a minute such a request gets
+    /// The total memory for large request bodies and the values decoded from them, held until the response is sent.
+    /// Further large bodies wait in FIFO order. After waiting for a minute, a request fails with
     /// [`BodyError::Busy`](super::BodyError::Busy).
     pub bodies_bytes_max: usize,
-    /// For the parts of responses that clients have not read yet. Above it, large responses wait ([`Room`](super::Room)), and clients
-    /// that have stalled are disconnected. For HTTP/1.1 that takes a tenth of `body_timeout`, or a hundredth above twice the limit.
-    /// Watchers continue at their revision.
+    /// The total memory for response data that clients have not read yet. Above this limit, large responses wait
+    /// ([`Room`](super::Room)) and stalled clients are disconnected. An HTTP/1.1 client is disconnected after a tenth
+    /// of `body_timeout`, or after a hundredth if twice the limit is in use. Watchers resume at their revision.
     pub answers_bytes_max: usize,
-    /// From the first byte of a head, or from the beginning of the connection, to the last byte of the head.
+    /// The time allowed for a complete head, counted from its first byte or from the start of the connection.
     pub head_timeout: Duration,
-    /// For every 4 KiB of a body, or of a response that the client reads too slowly.
+    /// The time allowed for a client to send each 4 KiB of a body, or to read each 4 KiB of a response.
     pub body_timeout: Duration,
-    /// Between two requests.
+    /// The time allowed between two requests.
     pub idle_timeout: Duration,
-    /// From the request to stop until all open connections are closed.
+    /// The grace period at shutdown, after which all remaining connections are closed.
     pub stop_timeout: Duration,
 }
 
@@ -82,7 +82,7 @@ impl Default for Limits {
     }
 }
 
-/// Browsers send about twenty.
+/// The most headers in a request. Browsers send about twenty.
 pub(super) const HEADERS_MAX: usize = 100;
 
 /// The size of a pooled buffer. Most heads with their bodies fit; larger bodies are read directly into their own memory.
@@ -91,32 +91,32 @@ pub(super) const BUFFER_BYTES: usize = 4096;
 /// The most buffers in the pool. They are only needed during a request, so a few serve many connections.
 pub(super) const BUFFERS_MAX: usize = 16;
 
-/// A body up to this size is copied behind its head, which costs less than a second slice for the system call.
+/// A response body up to this size is copied into the buffer after its head, which is cheaper than a vectored write.
 pub(super) const COPIED_BYTES_MAX: usize = 3072;
 
-/// A remainder of a response up to this size does not count against `answers_bytes_max`.
+/// Unsent response data up to this size does not count against `answers_bytes_max`.
 pub(super) const REST_BYTES_FREE: usize = 4096;
 
 /// The bytes that a client must send or read within `body_timeout`.
 pub(super) const PROGRESS_BYTES_MIN: usize = 4096;
 
-/// The same, while others wait for the memory of a large body or response.
+/// Like `PROGRESS_BYTES_MIN`, but applies while other requests wait for the memory of a large body or response.
 pub(super) const SHARED_PROGRESS_BYTES_MIN: u64 = 256 << 10;
 
 /// Bodies up to this size need no share of `bodies_bytes_max`, so they never wait for large ones.
 pub(super) const BODY_BYTES_FREE: usize = 8 << 10;
 
-/// How long a large body waits for the others. No proxy or client waits longer for an answer.
+/// How long a large body waits for memory. No proxy or client waits longer for a response.
 pub(super) const BODY_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Unread bodies up to this size are read and dropped, so that the connection can be used again.
 pub(super) const DROPPED_BYTES_MAX: usize = 64 * 1024;
 
-/// A client that still sends when the connection ends gets this long to read the response...
+/// How long the server discards input before closing, so that a client that is still sending can read the response.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// ...or may send this much.
+/// The most input that the server discards during `LINGER_TIMEOUT`.
 pub(super) const LINGER_BYTES_MAX: usize = 8 << 20;
 
-/// The most bytes of next requests that are kept while a response is being streamed.
+/// The most bytes of pipelined requests that are buffered while a response is being streamed.
 pub(super) const AHEAD_BYTES_MAX: usize = 16 * 1024;

@@ -1,4 +1,5 @@
-//! A client's socket, plain or with TLS, and the phase of its connection, by which `sweeper` finds connections that take too long.
+//! A client's socket, plain or TLS. It also tracks the connection's phase and progress, which `sweeper` uses to enforce
+//! timeouts.
 
 use std::{
     cell::{Cell, RefCell},
@@ -32,11 +33,11 @@ pub(super) enum Phase {
     Idle,
     /// The rest of a body.
     Body,
-    /// A client that is to read the response.
+    /// The client, which must read more of the response.
     Write,
-    /// The client's reaction to the end of the response.
+    /// The client, which should close its side after the final response.
     Linger,
-    /// The handler works.
+    /// The handler, which is processing the request.
     Busy,
     /// The handler waits for an event to send, or for the client to leave.
     Waiting,
@@ -63,20 +64,21 @@ impl Phase {
     }
 }
 
-/// See the head of this file.
+/// A client's socket with its timeout state. The connection's task and the sweeper share it.
 pub(super) struct Link {
     socket: Async<TcpStream>,
     tls: RefCell<Option<Session>>,
     phase: Cell<Phase>,
-    /// When the sweeper first saw the current phase. So no clock is read for a request.
+    /// When the sweeper first saw the current phase. The sweeper sets it, so that requests need not read the clock.
     since_ms: Cell<Option<u64>>,
-    /// The bytes moved since then, in phases where they count.
+    /// The bytes transferred since `since_ms`. Counted only in the `Body` and `Write` phases.
     moved: Cell<usize>,
-    /// The memory of a large body, or of a large response. What has a share is not counted again when the client reads too slowly.
+    /// The memory reservation for a large body or response. Data that it covers is not counted again as unsent data
+    /// when the client reads slowly.
     share: RefCell<Option<Share>>,
-    /// The unread remainder of a response counts against `Limits::answers_bytes_max`.
+    /// True while this connection's unsent response data counts against `Limits::answers_bytes_max`.
     pub(super) has_rest: Cell<bool>,
-    /// All bytes moved so far, and what the sweeper saw of them while others waited for that memory.
+    /// The total bytes transferred. `seen` is the sweeper's last sample of it, taken while others waited for `share`.
     moved_ever: Cell<u64>,
     seen: Cell<Option<Seen>>,
 }
@@ -102,10 +104,10 @@ impl Link {
         }
     }
 
-    /// Keeps a share until the next one. To be called with `None` before another one is waited for.
+    /// Replaces the memory reservation. Call this with `None` before waiting for another share.
     pub(super) fn keep(&self, share: Option<Share>) {
         self.seen.set(None);
-        // Dropped after the borrow, because that wakes other tasks.
+        // Drop the old share after the borrow has ended, because dropping it wakes other tasks.
         let before = self.share.replace(share);
         drop(before);
     }
@@ -114,7 +116,7 @@ impl Link {
         self.share.borrow().is_some()
     }
 
-    /// Others wait for the memory of this connection's body or response, and the client has moved too little of it.
+    /// Returns true if other requests wait for this connection's memory and the client transfers too little data.
     pub(super) fn is_too_slow(&self, now_ms: u64, limits: &Limits) -> bool {
         let is_wanted = self.share.borrow().as_ref().is_some_and(Share::is_wanted);
         if !is_wanted || !matches!(self.phase(), Phase::Body | Phase::Write) {
@@ -139,7 +141,8 @@ impl Link {
         }
     }
 
-    /// The client sends or reads within its time. This does not count for a head, which must arrive as a whole.
+    /// Records transferred bytes, and restarts the timeout after enough progress. The timeout for a head never
+    /// restarts, because it covers the whole head.
     fn progress(&self, bytes: usize) {
         self.moved_ever.set(self.moved_ever.get() + bytes as u64);
         if !matches!(self.phase(), Phase::Body | Phase::Write) {
@@ -160,7 +163,7 @@ impl Link {
         now_ms.saturating_sub(since_ms)
     }
 
-    /// Ends both directions. A task that waits for the socket is woken by it.
+    /// Shuts down both directions, which wakes any task that is waiting on the socket.
     pub(super) fn cut(&self) {
         self.shut_down(Shutdown::Both);
     }
@@ -170,7 +173,7 @@ impl Link {
         self.shut_down(Shutdown::Read);
     }
 
-    /// The client sees the end of the response.
+    /// Shuts down the write direction, so that the client sees the end of the response.
     pub(super) fn end_output(&self) {
         if let Some(session) = &mut *self.tls.borrow_mut() {
             session.end(self.socket.get_ref());
@@ -203,7 +206,7 @@ impl Link {
         self.socket.poll_writable(cx)
     }
 
-    /// Appends the received bytes, as far as there is room. 0: the client has closed its side.
+    /// Reads into the spare capacity of `buffer`. Returns 0 if the client has closed its side.
     pub(super) fn try_read(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
         assert!(buffer.len() < buffer.capacity(), "no room in {} bytes", buffer.capacity());
         if self.is_tls() {
@@ -218,7 +221,7 @@ impl Link {
         Ok(bytes)
     }
 
-    /// The same into a slice.
+    /// Like `try_read`, but reads into a slice.
     pub(super) fn try_read_slice(&self, buffer: &mut [u8]) -> io::Result<usize> {
         let bytes = match &mut *self.tls.borrow_mut() {
             Some(session) => session.read(self.socket.get_ref(), buffer)?,
@@ -235,7 +238,7 @@ impl Link {
             self.progress(bytes);
             return Ok(bytes);
         }
-        // Without SIGPIPE, whatever the process has set up for it.
+        // NOSIGNAL avoids SIGPIPE, regardless of how the process handles that signal.
         let bytes = retry_on_intr(|| match parts {
             [part] => net::send(&self.socket, part, SendFlags::NOSIGNAL),
             _ => {
@@ -263,7 +266,7 @@ impl Link {
         self.tls.borrow().as_ref()?.client_certificate()
     }
 
-    /// The first byte that the client sends, which stays to be read. `None`: it has closed its side.
+    /// Peeks at the client's first byte without consuming it. Returns `None` if the client has closed its side.
     pub(super) async fn first_byte(&self) -> io::Result<Option<u8>> {
         let mut first = [0];
         let seen = self.socket.peek(&mut first).await?;

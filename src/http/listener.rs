@@ -15,11 +15,11 @@ use crate::system;
 /// The length of the queue of connections that wait to be accepted, for many clients that connect at the same moment.
 const BACKLOG: i32 = 1024;
 
-/// What the system takes of a response before the client has room for it. By default that is up to 4 MiB for each client, which
-/// is more than a small board has for all of them. What is on its way does not count, so the speed stays the same.
+/// The most unsent data that the kernel buffers per client (`TCP_NOTSENT_LOWAT`). The default allows up to 4 MiB per
+/// client, which a small board cannot afford. Data in flight does not count, so throughput is unaffected.
 const UNSENT_BYTES_MAX: libc::c_int = 64 << 10;
 
-/// A bound address.
+/// A listening socket.
 pub struct Listener {
     pub(super) socket: Async<TcpListener>,
     address: SocketAddr,
@@ -28,12 +28,12 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// `[::]` is every address, of IPv4 too. The error is one line that says what to do.
+    /// Binds an address. `[::]` means all addresses, including IPv4. An error is one line that includes the fix.
     pub fn bind(address: SocketAddr, needs_tls: bool) -> Result<Listener, String> {
         Listener::with(address, needs_tls, system::listen)
     }
 
-    /// The same, but also binds an address that this board does not have yet: connections are accepted as soon as it has.
+    /// Like `bind`, but also accepts an address that the board does not have yet. It works once the address appears.
     pub fn bind_early(address: SocketAddr, needs_tls: bool) -> Result<Listener, String> {
         Listener::with(address, needs_tls, system::listen_early)
     }
@@ -53,7 +53,7 @@ impl Listener {
         bound.map_err(|error| system::explain_bind_error(address, "--listen-client-urls", &error))
     }
 
-    /// A second handle of the same socket: each connection is accepted by one of the two.
+    /// Duplicates the socket handle. Either handle may accept any incoming connection.
     pub fn again(&self) -> io::Result<Listener> {
         let socket = self.socket.get_ref().try_clone()?;
         Ok(Listener { socket: Async::new(socket)?, address: self.address, needs_tls: self.needs_tls })
@@ -65,8 +65,8 @@ impl Listener {
     }
 }
 
-/// Every connection inherits these options. Responses are written as a whole, so there is nothing to gain from delaying small
-/// packets. A watcher that has lost power is noticed after two minutes.
+/// Sets the socket options that every accepted connection inherits. Nagle's algorithm is off, because responses are
+/// written whole. TCP keepalive detects a watcher that has lost power after two minutes.
 fn tune(socket: &TcpListener) -> io::Result<()> {
     sockopt::set_tcp_nodelay(socket, true)?;
     limit_unsent(socket)?;
@@ -109,7 +109,7 @@ mod tests {
         );
         assert_eq!(sockopt::tcp_keepidle(&socket).expect("open"), Duration::from_secs(60));
         assert_eq!(sockopt::tcp_user_timeout(&socket).expect("open"), 120_000);
-        // The client does not read, so its system takes some, and this one a little more.
+        // The client does not read, so only its receive buffer and the limited send buffer accept data.
         let (piece, mut bytes) = ([0; 64 << 10], 0);
         while let Ok(sent) = rustix::net::send(&socket, &piece, rustix::net::SendFlags::NOSIGNAL) {
             bytes += sent;

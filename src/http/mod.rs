@@ -1,4 +1,4 @@
-//! HTTP/1.1 on httparse: parses requests, and writes responses. HTTP/2 on h2, for gRPC.
+//! The HTTP server. HTTP/1.1 is implemented here on top of httparse. HTTP/2, for gRPC, uses the h2 crate.
 //!
 //! ```text
 //!   listener -> server -- a task for each --> connection -> Handler
@@ -8,11 +8,12 @@
 //! ```
 //!
 //! - Anything that two parsers could read differently is refused, never repaired.
-//! - An idle connection holds no buffer; every bound stands in `limits`.
-//! - No clock is read and no timer set for a request: one sweeper checks all connections.
+//! - An idle connection holds no buffer. The limits are defined in `limits`.
+//! - Requests read no clock and set no timer. One sweeper task enforces the timeouts of all connections.
 //! - No input can cause a panic.
 //!
-//! Not here: etcd's API, JSON, locks, and threads but for one that computes TLS handshakes (`tls`).
+//! This module knows nothing about etcd's API or JSON. It is single-threaded and needs no locking, except for the
+//! thread that computes TLS handshakes (`tls`).
 
 mod answer;
 mod body;
@@ -50,11 +51,12 @@ pub use tls::Certificate;
 pub use url::{BadEscape, decode_path, decode_query};
 pub use websocket::WebSocket;
 
-/// The client is gone, or the connection cannot be used any more. Handlers return it with `?`; there is nothing to do about it.
+/// The client has disconnected, or the connection is unusable. Handlers cannot recover, and propagate it with `?`.
 #[derive(Debug)]
 pub struct Closed;
 
-/// Why a body cannot be read. Unless the client is gone, the handler sends a response, and the connection is closed afterwards.
+/// Why a body cannot be read. Unless the client has disconnected, the handler sends a response. The connection is then
+/// closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// 413.
@@ -63,7 +65,7 @@ pub enum BodyError {
     /// 400: the chunks are malformed.
     #[error("the chunks of the body are malformed")]
     Malformed,
-    /// 503: the bodies of other requests take all the memory. Trying again later may work.
+    /// 503: other requests are using all the memory for bodies. A later retry may succeed.
     #[error("too many requests have large bodies: try again later")]
     Busy,
     #[error("the connection is closed")]
@@ -75,13 +77,13 @@ pub enum BodyError {
 pub trait Handler: 'static {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed>;
 
-    /// Handles a request by HTTP/2. One without a response is reset.
+    /// Handles an HTTP/2 request. If the handler sends no response, the stream is reset.
     #[cfg(feature = "grpc")]
     async fn handle_stream(&self, _stream: &mut Stream) -> Result<(), Closed> {
         Err(Closed)
     }
 
-    /// The board's names besides its host name, or URLs with names. Browsers may use these.
+    /// Returns further names under which browsers may address the board, as host names or URLs.
     fn names(&self) -> Vec<String> {
         Vec::new()
     }
@@ -92,7 +94,7 @@ pub trait Handler: 'static {
 #[derive(Clone, Copy, Debug)]
 pub struct Head<'a> {
     pub status: u16,
-    /// Empty: none.
+    /// If empty, the header is omitted.
     pub content_type: &'a str,
     pub headers: &'a [(&'a str, &'a str)],
 }

@@ -1,4 +1,4 @@
-//! Buffers that connections share in turn.
+//! A pool of reusable I/O buffers, so that idle connections need not hold one.
 
 use std::cell::RefCell;
 
@@ -10,7 +10,7 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    /// An empty buffer with room.
+    /// Returns an empty buffer with a capacity of at least `BUFFER_BYTES`.
     pub(super) fn take(&self) -> Vec<u8> {
         self.buffers.borrow_mut().pop().unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES))
     }

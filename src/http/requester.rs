@@ -1,4 +1,4 @@
-//! What is known of a request's client, whichever version of HTTP it speaks.
+//! Information about the client that sent a request, with one interface for HTTP/1.1 and HTTP/2.
 
 use std::net::IpAddr;
 
@@ -11,14 +11,15 @@ pub struct Requester<'a> {
 }
 
 pub(super) enum Headers<'a> {
-    /// With the bytes of the head.
+    /// The parsed head, and the bytes that it refers to.
     Http1(&'a RequestHead, &'a [u8]),
     #[cfg(feature = "grpc")]
     Http2(&'a http::HeaderMap),
 }
 
 impl<'a> Requester<'a> {
-    /// The first header of this name. gRPC's clients send without its prefix what others call `grpc-metadata-..`.
+    /// The value of the first header with this name. For HTTP/2 a `grpc-metadata-` prefix is removed from `name`,
+    /// because gRPC clients send their metadata without it.
     pub fn header(&self, name: &str) -> Option<&'a [u8]> {
         match self.headers {
             Headers::Http1(head, bytes) => head.header(bytes, name),
@@ -35,7 +36,7 @@ impl<'a> Requester<'a> {
         self.from
     }
 
-    /// A proxy has sent the request for a client, which may be anywhere.
+    /// Returns true if a proxy forwarded the request, in which case the real client may be anywhere.
     pub fn is_forwarded(&self) -> bool {
         ["x-forwarded-for", "forwarded", "via"].iter().any(|name| self.header(name).is_some())
     }
@@ -45,7 +46,7 @@ impl<'a> Requester<'a> {
         self.link.is_tls()
     }
 
-    /// The certificate that the client has shown, if the server trusts it: DER.
+    /// The client's certificate in DER, if it presented one that the server trusts.
     pub fn client_certificate(&self) -> Option<Vec<u8>> {
         self.link.client_certificate()
     }

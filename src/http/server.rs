@@ -39,7 +39,7 @@ pub struct HttpServer<H> {
     shared: Rc<Shared>,
     handler: Rc<H>,
     executor: Rc<LocalExecutor<'static>>,
-    /// Dropping a task closes its listener. Its connections stay.
+    /// One accept task per address. Dropping a task closes its listener, but not its connections.
     accepting: RefCell<BTreeMap<SocketAddr, Task<()>>>,
 }
 
@@ -55,12 +55,12 @@ impl<H: Handler> HttpServer<H> {
         self.accepting.borrow_mut().insert(address, self.executor.spawn(accepting));
     }
 
-    /// Accepts no more connections there. Existing ones stay.
+    /// Stops accepting connections on this address. Existing connections stay open.
     pub fn close(&self, address: SocketAddr) {
         drop(self.accepting.borrow_mut().remove(&address));
     }
 
-    /// Serves until `stop` is ready; then answers the requests under way and returns, after `stop_timeout` at the latest.
+    /// Serves until `stop` completes. Then waits up to `stop_timeout` for requests in flight, and returns.
     pub async fn run(&self, stop: impl Future<Output = ()>) {
         let shared = &self.shared;
         or(stop, sweep(shared)).await;
@@ -113,8 +113,8 @@ async fn accept<H: Handler>(
     }
 }
 
-/// A client that has disconnected before it was accepted is no problem. If the system lacks resources, it will for a while:
-/// trying again at once would only burn the processor.
+/// Handles an `accept` error. A client that disconnected early is ignored. Other errors mean that the system is short
+/// of resources, so this pauses instead of retrying in a busy loop.
 async fn recover(listener: &Listener, error: &io::Error, told: &mut RateLimit) {
     if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted) {
         if let Some(left_out) = told.may(Instant::now()) {
@@ -135,7 +135,7 @@ fn welcome<H: Handler>(
         shared.warn("connections", format_args!("refused a client at {from}: --max-connections is reached"));
         return turn_away(&socket);
     }
-    // The client is gone already.
+    // This fails if the client has already disconnected.
     let Ok(to) = socket.get_ref().local_addr() else { return };
     let ends = Ends { to: to.ip().to_canonical(), from };
     let connection = Connection::new(shared.clone(), Link::new(socket), ends, needs_tls);
@@ -145,7 +145,7 @@ fn welcome<H: Handler>(
         let (handler, streams) = (handler.clone(), executor.clone());
         async move {
             if let Some(connection) = serving.await {
-                // Boxed, so that the other connections have no memory for it.
+                // Boxed, so that HTTP/1.1 connections do not reserve memory for the HTTP/2 future.
                 Box::pin(http2::run(connection, handler, streams)).await;
             }
         }
@@ -153,7 +153,7 @@ fn welcome<H: Handler>(
     executor.spawn(serving).detach();
 }
 
-/// Sends the reason if that takes no waiting.
+/// Sends a 503 response, if that is possible without blocking.
 fn turn_away(socket: &Async<TcpStream>) {
     let head = super::Head { status: 503, content_type: "text/plain; charset=utf-8", headers: &[] };
     let text = b"too many connections\n";

@@ -44,15 +44,15 @@ pub(super) struct Shared {
     messages_bytes: Cell<usize>,
     /// Memory for responses that clients have not read yet.
     rests_bytes: Cell<usize>,
-    /// Tasks that wait until there is less of it.
+    /// Tasks that wait for `rests_bytes` to return to within its limit.
     for_room: RefCell<Vec<Waker>>,
     #[cfg(feature = "grpc")]
     pub http2: super::http2::Totals,
-    /// By topic.
+    /// One rate limiter per warning topic.
     warnings: RefCell<BTreeMap<&'static str, RateLimit>>,
-    /// Closed when the server stops, which all who wait for it notice.
+    /// A channel that is closed when the server stops, which wakes every task that waits on it.
     running: (Sender<()>, Receiver<()>),
-    /// The sweeper looks again after this time; `u64::MAX`: only when it is woken.
+    /// The sweeper's current sleep time. `u64::MAX` means that it sleeps until it is woken.
     pub sweep_after_ms: Cell<u64>,
     pub sweep_now: Signal,
     pub all_gone: Signal,
@@ -112,7 +112,7 @@ impl Shared {
         }
     }
 
-    /// Waits for the memory of a body, and of the values that are made of it. `None`: it is small.
+    /// Reserves memory for a body and the values decoded from it, waiting if needed. Returns `None` for a small body.
     pub(super) async fn share_for_body(&self, bytes: usize) -> Result<Option<Share>, BodyError> {
         if bytes <= BODY_BYTES_FREE {
             return Ok(None);
@@ -120,7 +120,7 @@ impl Shared {
         within(BODY_PATIENCE, self.bodies.share(2 * bytes)).await.map(Some).ok_or(BodyError::Busy)
     }
 
-    /// Reserves memory for a message of which the connection has `held` bytes already.
+    /// Reserves `bytes` more for a WebSocket message that has already reserved `held`. Returns false if over the limit.
     pub(super) fn hold(&self, bytes: usize, held: usize) -> bool {
         let all = self.messages_bytes.get();
         let fits = all <= held || all + bytes <= self.limits.bodies_bytes_max;
@@ -136,9 +136,11 @@ impl Shared {
         self.messages_bytes.set(all - held);
     }
 
-    /// Counts the unread remainder of a response, until the guard is dropped. `None`: it is small, or counted already.
+    /// Counts unsent response data against `answers_bytes_max` until the guard is dropped. Returns `None` if the data
+    /// is small or already covered by a share.
     ///
-    /// While memory is short, the sweeper closes `link` if it stalls. An HTTP/2 stream has no link of its own, and ends itself.
+    /// While memory is short, the sweeper closes `link` if it stalls. An HTTP/2 stream passes no link, and aborts
+    /// itself instead.
     pub(super) fn hold_rest(self: &Rc<Shared>, link: Option<&Rc<Link>>, bytes: usize) -> Option<Rest> {
         if bytes <= REST_BYTES_FREE || link.is_some_and(|link| link.has_share()) {
             return None;
@@ -170,7 +172,7 @@ impl Shared {
         if self.has_room() { u64::MAX } else { step_ms.max(1) }
     }
 
-    /// Enters a phase, and wakes the sweeper if it would look too late.
+    /// Sets the link's phase, and wakes the sweeper if its next pass would be too late for that phase's timeout.
     pub(super) fn enter(&self, link: &Link, phase: Phase) {
         link.enter(phase);
         if sweep_step_ms(phase, &self.limits) < self.sweep_after_ms.get() {
@@ -189,7 +191,7 @@ impl Shared {
         let _ = self.running.1.recv().await;
     }
 
-    /// Wakes the connections that wait for their client; those that send a response finish it.
+    /// Starts the shutdown. Wakes the connections that wait for input, and lets responses in progress finish.
     pub(super) fn stop(&self) {
         self.running.0.close();
         for link in self.links.borrow().values().filter(|link| link.phase().may_end()) {
@@ -198,7 +200,7 @@ impl Shared {
     }
 }
 
-/// The remainder of a response that its client has not read yet.
+/// A guard that accounts for response data that the client has not read yet.
 pub(super) struct Rest {
     shared: Rc<Shared>,
     link: Option<Rc<Link>>,
@@ -216,7 +218,7 @@ impl Drop for Rest {
     }
 }
 
-/// Back-pressure from responses that clients have not read yet. To be awaited before a large response is made.
+/// Back-pressure from responses that clients have not read yet. Wait on it before producing a large response.
 #[derive(Clone)]
 pub struct Room(pub(super) Rc<Shared>);
 
@@ -225,7 +227,7 @@ impl Room {
         self.0.has_room()
     }
 
-    /// Returns immediately, unless clients are slow.
+    /// Waits until unsent response data is within its limit. Returns immediately unless clients read slowly.
     pub async fn wait(&self) {
         poll_fn(|context| {
             if self.is_free() {
@@ -245,8 +247,8 @@ impl Room {
     }
 }
 
-/// How often the sweeper looks while a connection is in this phase: no connection gets more than one and a half times its
-/// timeout.
+/// The sweep interval that a connection in this phase needs. It is a quarter of the timeout, so a connection is closed
+/// after at most 1.5 times its timeout.
 pub(super) fn sweep_step_ms(phase: Phase, limits: &Limits) -> u64 {
     let timeout = phase.timeout(limits).map(|timeout| timeout.as_millis() / 4);
     timeout.map_or(u64::MAX, |step| u64::try_from(step).unwrap_or(u64::MAX - 1).max(1))

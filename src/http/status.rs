@@ -1,4 +1,4 @@
-//! The words that go with a status.
+//! Reason phrases for HTTP status codes.
 
 use http::StatusCode;
 

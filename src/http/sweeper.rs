@@ -25,7 +25,7 @@ pub(super) async fn pause(time: Duration) {
     Timer::after(time).await;
 }
 
-/// Returns the time until the next look.
+/// Closes the connections that have timed out. Returns the milliseconds until the next pass.
 fn sweep_once(shared: &Shared, now_ms: u64) -> u64 {
     let mut step_ms = shared.shortage_step_ms();
     for link in shared.links.borrow().values() {

@@ -1,13 +1,13 @@
-//! TLS on a client's connection.
+//! The server side of TLS for client connections.
 //!
 //! ```text
 //!   socket --read_tls--> session --reader--> plain bytes         all on the main thread, as with plain HTTP,
-//!   socket <-write_tls-- session <--writer-- plain bytes         but for the handshake's signature
+//!   socket <-write_tls-- session <--writer-- plain bytes         except for the handshake's signature
 //! ```
 //!
-//! A handshake takes a small board up to hundreds of milliseconds of computing. A thread of its own does that, one handshake after
-//! the other, so that clients that are connected are served meanwhile. Waiting for the client takes no thread: a connection that
-//! sends nothing costs as little as a plain one, and the same timeout ends it.
+//! A handshake can cost a small board hundreds of milliseconds of CPU time. A dedicated thread computes handshakes one
+//! at a time, so that the main thread keeps serving connected clients. Waiting for a client does not occupy that
+//! thread. A connection that sends nothing costs no more than a plain one, and has the same timeout.
 
 use std::{
     cell::OnceCell,
@@ -27,10 +27,11 @@ use crate::system;
 /// The first byte of a TLS handshake. No HTTP method begins with it.
 pub(super) const HANDSHAKE: u8 = 0x16;
 
-/// Encrypted bytes that a session keeps when the socket takes no more: one record.
+/// The encrypted bytes that a session buffers when the socket is full: one TLS record.
 pub(super) const SEND_BUFFER_BYTES: usize = 16 << 10;
 
-/// The handshakes that wait for the thread. Each has received its client's first message. More wait in their connections.
+/// The capacity of the handshake thread's queue. A handshake is queued only after its client has sent a message. When
+/// the queue is full, further handshakes wait in their connections' tasks.
 const WAITING_MAX: usize = 64;
 
 const STACK_BYTES: usize = 512 << 10;
@@ -38,15 +39,15 @@ const STACK_BYTES: usize = 512 << 10;
 /// The configuration for new connections, which another thread may replace. `None`: TLS is off.
 pub type Certificate = Arc<RwLock<Option<Arc<ServerConfig>>>>;
 
-/// A session whose next step is to be computed, and where the result goes.
+/// A job for the handshake thread: the session to advance, and the channel for the result.
 type Step = (Box<ServerConnection>, Sender<Done>);
 
 type Done = (Box<ServerConnection>, Result<(), Error>);
 
-/// See the module.
+/// Runs the CPU-heavy steps of TLS handshakes on a dedicated thread.
 pub(super) struct Handshakes {
     certificate: Certificate,
-    /// Leads to the thread, which the first handshake starts.
+    /// The thread's job queue. The first handshake starts the thread.
     steps: OnceCell<Sender<Step>>,
 }
 
@@ -71,7 +72,7 @@ impl Handshakes {
         self.certificate.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Reads and answers what the client has sent.
+    /// Processes the client's handshake messages on the handshake thread.
     async fn step(&self, session: Box<ServerConnection>) -> io::Result<Done> {
         let (done, answer) = bounded(1);
         let ended = || io::Error::other("the thread for handshakes has ended");
@@ -80,12 +81,12 @@ impl Handshakes {
     }
 }
 
-/// Ends when the server does. Clients that are connected go first.
+/// The handshake thread. It runs at low priority so that connected clients come first, and exits with the server.
 fn compute(asked: &Receiver<Step>) {
     system::lower_priority();
     while let Ok((mut session, done)) = asked.recv_blocking() {
         let result = session.process_new_packets().map(drop);
-        // The connection may have ended meanwhile.
+        // The connection may have closed in the meantime.
         let _ = done.try_send((session, result));
     }
 }
@@ -111,7 +112,7 @@ pub(super) fn rejection(error: &io::Error) -> Option<String> {
 pub(super) struct Session(Box<ServerConnection>);
 
 impl Session {
-    /// Shakes hands with a client that has sent its first byte. `socket` is read and written here only.
+    /// Performs the handshake with a client that has sent its first byte. All socket I/O stays on this thread.
     pub(super) async fn accept(socket: &Async<TcpStream>, by: &Handshakes) -> io::Result<Session> {
         let config = by.config().ok_or_else(|| io::Error::other("TLS is off"))?;
         let mut session = Box::new(ServerConnection::new(config).map_err(io::Error::other)?);
@@ -121,7 +122,8 @@ impl Session {
                 socket.write_with(|mut socket| session.write_tls(&mut socket)).await?;
             }
             if !session.is_handshaking() {
-                // The client's last message needs no answer. Its system may hold back the request until that message is acknowledged.
+                // The client's last handshake message gets no reply, and the client's kernel may hold back the request
+                // until that message is acknowledged. Avoid the delayed ACK.
                 if let Err(error) = sockopt::set_tcp_quickack(socket, true) {
                     log::debug!("the first request may come 40 ms later: {error}");
                 }
@@ -145,17 +147,17 @@ impl Session {
         Some(self.0.peer_certificates()?.first()?.to_vec())
     }
 
-    /// Decrypted bytes are there already, so the socket need not be waited for.
+    /// Returns true if decrypted bytes are already buffered, so there is no need to wait for the socket.
     pub(super) fn has_plain(&mut self) -> bool {
         self.0.process_new_packets().is_ok_and(|state| state.plaintext_bytes_to_read() > 0)
     }
 
-    /// 0: the client has closed its side.
+    /// Reads decrypted bytes. Returns 0 if the client has closed its side.
     pub(super) fn read(&mut self, mut socket: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.0.reader().read(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                // The connection ended without TLS's own end. A body that is not complete is noticed by its length.
+                // The client closed without close_notify. HTTP framing still detects a truncated body.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
@@ -163,14 +165,14 @@ impl Session {
                 return Ok(0);
             }
             if let Err(error) = self.0.process_new_packets() {
-                // Tells the client what was wrong, if it still listens.
+                // Send the TLS alert, in case the client is still reading.
                 let _ = self.0.write_tls(&mut socket);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, error));
             }
         }
     }
 
-    /// Encrypts as much as fits, and sends it as far as the socket takes it. `flush` sends the rest.
+    /// Encrypts as much as fits in the send buffer, and sends what the socket accepts. `flush` sends the rest.
     pub(super) fn write(&mut self, socket: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         self.flush(socket)?;
         let bytes = self.0.writer().write_vectored(parts)?;
@@ -187,10 +189,10 @@ impl Session {
         Ok(())
     }
 
-    /// Tells the client that nothing more comes.
+    /// Sends close_notify.
     pub(super) fn end(&mut self, socket: &TcpStream) {
         self.0.send_close_notify();
-        // If the socket takes no more, its own end has to do.
+        // If the socket is full, the client sees only the TCP shutdown.
         let _ = self.flush(socket);
     }
 }

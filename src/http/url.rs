@@ -1,4 +1,4 @@
-//! Decodes paths and queries. Pure.
+//! Percent-decodes URL paths and query strings.
 
 /// The text has an invalid escape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

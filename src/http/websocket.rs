@@ -1,4 +1,4 @@
-//! WebSocket (RFC 6455): the handshake by this module, the frames by tungstenite.
+//! WebSocket (RFC 6455). This module does the handshake, and tungstenite handles the frames.
 
 use std::{
     future::poll_fn,
@@ -39,7 +39,7 @@ const READ_BUFFER_BYTES: usize = 1024;
 /// 16 bytes in base64.
 const KEY_BYTES: usize = 24;
 
-/// The protocol that stands for a token behind it, as in etcd.
+/// The subprotocol name that precedes a token in `Sec-WebSocket-Protocol`, as in etcd.
 const BEARER: &str = "Bearer";
 
 /// An open WebSocket. Pings are answered by tungstenite.
@@ -48,12 +48,12 @@ pub struct WebSocket<'a> {
 }
 
 impl Exchange<'_> {
-    /// Does the client ask for a WebSocket, correctly or not?
+    /// Returns true if the client requests a WebSocket upgrade, even if the handshake is invalid.
     pub fn wants_websocket(&self) -> bool {
         self.method() == "GET" && self.requester().wants_websocket()
     }
 
-    /// Does the handshake; the exchange is over afterwards. An invalid handshake is answered here.
+    /// Performs the handshake, which ends the HTTP exchange. Sends the error response if the handshake is invalid.
     pub async fn websocket(&mut self, message_bytes_max: usize) -> Result<WebSocket<'_>, Closed> {
         match self.accept_key() {
             Ok(key) => {
@@ -62,7 +62,7 @@ impl Exchange<'_> {
                     ("Sec-WebSocket-Accept", &*key),
                     ("Sec-WebSocket-Protocol", BEARER),
                 ];
-                // A browser closes a connection for which none of its protocols is chosen.
+                // A browser closes the connection unless the server selects one of the subprotocols it offered.
                 let chosen =
                     if self.requester().socket_token().is_some() { &headers[..] } else { &headers[..2] };
                 self.switch(chosen).await?;
@@ -84,7 +84,7 @@ impl Exchange<'_> {
         Ok(WebSocket { stream: Box::new(stream) })
     }
 
-    /// Errors: the status and the text with which the handshake is refused.
+    /// Validates the handshake and returns `Sec-WebSocket-Accept`. An error holds the status and body to respond with.
     fn accept_key(&self) -> Result<String, (u16, &'static [u8])> {
         if !self.header("connection").is_some_and(|list| has_token(list, "upgrade")) {
             return Err((400, b"a WebSocket needs the header Connection: Upgrade\n"));
@@ -107,7 +107,7 @@ impl<'a> Requester<'a> {
         self.header("upgrade").is_some_and(|list| has_token(list, "websocket"))
     }
 
-    /// The token of a script in a browser, which can send no other headers: `Sec-WebSocket-Protocol: Bearer, TOKEN`.
+    /// Returns the token from `Sec-WebSocket-Protocol: Bearer, TOKEN`. Browser scripts cannot set other headers.
     pub fn socket_token(&self) -> Option<&'a [u8]> {
         let list = self.header("sec-websocket-protocol").filter(|_| self.wants_websocket())?;
         let (scheme, token) = list.split_at_checked(list.iter().position(|&byte| byte == b',')?)?;
@@ -156,12 +156,12 @@ impl WebSocket<'_> {
         self.stream.get_ref().connection.link.keep(share);
     }
 
-    /// The server is about to end, and answers only what has been asked already.
+    /// Returns true if the server is shutting down and only finishes requests that are in flight.
     pub fn is_stopping(&self) -> bool {
         self.stream.get_ref().is_stopping()
     }
 
-    /// To be awaited before a large message is made.
+    /// Returns the back-pressure handle. Wait on it before producing a large message.
     pub fn room(&self) -> Room {
         Room(self.stream.get_ref().connection.shared.clone())
     }
@@ -180,7 +180,7 @@ impl WebSocket<'_> {
     }
 }
 
-/// The connection in the form that tungstenite needs.
+/// Adapts a `Connection` to the I/O traits that tungstenite needs.
 struct Wire<'a> {
     connection: &'a mut Connection,
     /// The phase in which to wait while there is nothing to read.
@@ -212,7 +212,7 @@ impl<'a> Wire<'a> {
         self.connection.enter(Phase::Linger);
     }
 
-    /// The rest of a message must follow in time, like that of a body.
+    /// The phase to wait in. A partly received message has the same timeout as a request body.
     fn phase(&self) -> Phase {
         if self.come > 0 && self.waiting == Phase::Waiting { Phase::Body } else { self.waiting }
     }

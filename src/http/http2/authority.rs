@@ -50,8 +50,9 @@ const SYMBOLS: [&[u8]; 15] = [
 const FILLERS: [(usize, u32); 7] =
     [(13, 0x1ff9), (11, 0x7fa), (10, 0x3f8), (8, 0xfc), (7, 0x74), (6, 0x23), (5, 0x3)];
 
+/// Scans the incoming frames of one connection, and rewrites invalid `:authority` values in place.
 pub(super) struct Repair {
-    /// The bytes that are left of a frame that needs no attention.
+    /// The number of bytes to pass through before the next frame header.
     skip: usize,
     /// Bit N is set if entry N of the dynamic table is named `:authority`. A table of 4096 bytes has at most 128 entries.
     entries: u128,

@@ -6,8 +6,8 @@
 //!
 //! Memory is bounded by back-pressure. These rules keep one stream from blocking the others:
 //!
-//! - A large request waits for its share of memory. What it has received meanwhile does not count against the connection's window.
-//!   While much data waits like this, the connection offers only a narrow window for each stream.
+//! - A large request waits for its share of memory. Data that it receives while waiting does not count against the
+//!   connection's flow-control window. While much data is held this way, each stream gets only a narrow window.
 //! - Streams take turns to hand small chunks to h2, which buffers whatever the socket does not accept.
 //! - A stream is reset only if its client has stalled while others wait for its memory.
 
@@ -47,14 +47,14 @@ use crate::{
 /// The streams that a client may have open on one connection. Clients queue further calls.
 const STREAMS_MAX: u32 = 1024;
 
-/// One in so many connections may use HTTP/2. Each takes about 20 KB, compared with 1 KB for HTTP/1.1.
+/// At most one connection in this many may use HTTP/2. Each takes about 20 KB, compared with 1 KB for HTTP/1.1.
 const SHARE_OF_CONNECTIONS: usize = 4;
 
-/// The memory of an idle stream, and how many there may be in total for each of `connections_max`.
+/// The memory cost of an idle stream. The server allows `STREAMS_PER_CONNECTION * connections_max` streams in total.
 const STREAM_BYTES: usize = 4 << 10;
 const STREAMS_PER_CONNECTION: usize = 16;
 
-/// The bytes that a client may send before they are read: on one connection, on one stream, and on one stream while memory is short.
+/// Flow-control windows in bytes: per connection, per stream, and per stream while memory is short.
 const CONNECTION_WINDOW: u32 = 256 << 10;
 const STREAM_WINDOW: u32 = 64 << 10;
 const NARROW_WINDOW: u32 = 8 << 10;
@@ -66,7 +66,7 @@ const HELD_BYTES_WIDE: usize = 1 << 20;
 const QUEUED_BYTES_MAX: usize = 128 << 10;
 const FRAME_BYTES: usize = 16 << 10;
 
-/// For the headers of one request. Tracing metadata can take tens of kilobytes.
+/// The size limit for the headers of one request. Tracing metadata can take tens of kilobytes.
 const HEAD_BYTES_MAX: u32 = 64 << 10;
 
 /// The bytes that one connection reads before other tasks get a turn.
@@ -119,7 +119,8 @@ impl Session {
         self.task.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Keeps the data of waiting requests out of the connection's window. Otherwise they would block the requests that they wait for.
+    /// Enlarges the connection's window by the data that waiting requests hold. Otherwise that data would block the
+    /// requests that they are waiting for.
     fn adjust_windows(&self, h2: &mut h2::server::Connection<Socket, Bytes>, is_narrow: &mut bool) {
         let (held, totals) = (self.held.get(), &self.shared.http2);
         let wants_narrow = held > 0 && (*is_narrow || totals.held.get() > HELD_BYTES_WIDE);
@@ -201,7 +202,7 @@ async fn accept_streams(
     spawn: impl Fn(Stream),
 ) -> Result<(), h2::Error> {
     let (shared, is_admitted) = (&session.shared, session.slot.is_some());
-    // Boxed, because the handshake is over soon, and the connection lasts.
+    // Boxed, so that the handshake's memory is not held for the life of the connection.
     let mut h2 = Box::pin(builder().handshake(socket)).await?;
     shared.enter(&session.link, Phase::Streams);
     let mut closing = pin!(or(shared.stopped(), async {

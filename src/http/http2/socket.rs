@@ -1,4 +1,4 @@
-//! The client's socket, with the traits that h2 requires. They need no runtime.
+//! Adapts a client's socket to the tokio I/O traits that h2 requires. The traits do not need the tokio runtime.
 
 use std::{
     io::{self, IoSlice},
@@ -18,10 +18,10 @@ const READ_BYTES: usize = 2 << 10;
 pub(super) struct Socket {
     session: Rc<Session>,
     input: Vec<u8>,
-    /// The range of `input` that h2 may have. An incomplete header block follows it.
+    /// The range of `input` that h2 may read. Any bytes after it are an incomplete header block.
     ready: std::ops::Range<usize>,
     repair: Repair,
-    /// Everything that has arrived was read. h2 tries to read after each response, which then needs no system call.
+    /// True if the last read emptied the socket. h2 tries to read after each response, and this saves the system call.
     is_drained: bool,
 }
 

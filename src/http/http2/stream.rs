@@ -36,7 +36,7 @@ const TOO_MANY_STREAMS: &str =
 pub struct Stream {
     head: Parts,
     input: RecvStream,
-    /// What has arrived while the request waited for memory. The client may not replace it yet.
+    /// Data received while the request waited for memory. Its flow-control capacity has not been released yet.
     held: Vec<u8>,
     response: SendResponse<Bytes>,
     /// Set once the response has begun.
@@ -44,7 +44,7 @@ pub struct Stream {
     session: Rc<Session>,
     /// `None`: there are too many streams.
     slot: Option<Share>,
-    /// The memory of a large message.
+    /// The memory reservation for a large message.
     share: RefCell<Option<Rc<Share>>>,
 }
 
@@ -73,7 +73,8 @@ impl Stream {
         }
     }
 
-    /// Returns the reason if the server is too busy for this call. Calls that may last long leave a quarter of all slots to the others.
+    /// Fails with a reason if the server is too busy for this call. Long-lived calls may use only three quarters of the
+    /// stream slots, which leaves the rest for short calls.
     pub fn check_limits(&self, is_long: bool) -> Result<(), &'static str> {
         let Session { shared, from, slot, .. } = &*self.session;
         let streams = &shared.http2.streams;
@@ -98,7 +99,7 @@ impl Stream {
         self.head.method.as_str()
     }
 
-    /// Frees the memory of the headers. For a stream that may last long.
+    /// Frees the request headers. Call this for a long-lived stream.
     pub fn forget_headers(&mut self) {
         self.head.headers = HeaderMap::new();
     }
@@ -107,17 +108,17 @@ impl Stream {
         self.head.uri.path()
     }
 
-    /// To be awaited before a large response is made.
+    /// Returns the back-pressure handle. Wait on it before producing a large response.
     pub fn room(&self) -> Room {
         Room(self.session.shared.clone())
     }
 
-    /// Keeps the memory of a large message until the next call.
+    /// Holds the memory reservation for a large message until `keep` is called again.
     pub(crate) fn keep(&self, share: Option<Rc<Share>>) {
         self.share.replace(share);
     }
 
-    /// Gives back what `wait_for_body` has reserved beyond a body of this size.
+    /// Shrinks the reservation made by `wait_for_body` to what a body of this size needs.
     pub(crate) fn shrink_body(&self, bytes: usize) {
         self.share
             .borrow_mut()
@@ -126,7 +127,7 @@ impl Stream {
             .for_each(|share| share.shrink_to(2 * bytes));
     }
 
-    /// Waits for the memory of a large request. Cancel-safe.
+    /// Waits until memory is reserved for a large request. Cancel-safe.
     pub(crate) async fn wait_for_body(&mut self, bytes: usize) -> Result<(), BodyError> {
         self.keep(None);
         let Stream { input, held, session, .. } = self;
@@ -167,7 +168,7 @@ impl Stream {
         Ok(Some(bytes))
     }
 
-    /// Like `receive`, but within a message. Fails if the client stalls while others wait for the message's memory.
+    /// Like `receive`, for the rest of a partial message. Fails if the client stalls while others need its memory.
     pub async fn receive_rest(&mut self, pace: &mut Pace) -> Result<Option<Bytes>, Closed> {
         let (session, share) = (self.session.clone(), self.share.borrow().clone());
         // The client could not send while this message waited for memory.
@@ -178,7 +179,7 @@ impl Stream {
         Ok(bytes)
     }
 
-    /// Returns when the client has cancelled this request or is gone, or when the server stops. Cancel-safe.
+    /// Returns when the client cancels this request or disconnects, or when the server stops. Cancel-safe.
     pub async fn ended(&mut self) {
         let cancelled = poll_fn(|cx| match &mut self.output {
             Some(output) => output.poll_reset(cx),
@@ -236,7 +237,7 @@ impl Stream {
                 or(capacity, Box::pin(session.sending.stalled(session, since, is_wanted))).await?;
             }
             let queued = session.queue.share(output.capacity().min(wanted) + FRAME_OVERHEAD_BYTES).await;
-            // The client may have reduced the window meanwhile.
+            // The client may have reduced the window during the wait.
             let chunk = match output.capacity().min(queued.bytes() - FRAME_OVERHEAD_BYTES) {
                 0 => continue,
                 all if all == length => std::mem::take(&mut bytes).into_owned(),
@@ -284,7 +285,7 @@ fn map(headers: &[(&'static str, &str)]) -> HeaderMap {
 /// The progress of one message.
 #[derive(Default)]
 pub struct Pace {
-    /// Since when the message has moved less than `PROGRESS_BYTES_MIN`.
+    /// When the current wait began. It restarts each time `PROGRESS_BYTES_MIN` bytes have been transferred.
     since: Option<Instant>,
     bytes: usize,
 }
@@ -301,7 +302,7 @@ impl Pace {
 /// The progress of a connection in one direction.
 pub(super) struct Progress {
     moved_at: Cell<Instant>,
-    /// The latest start of a wait that has ended. Streams that began to wait earlier were overtaken.
+    /// The latest start time of any completed wait. A stream that has been waiting since earlier was overtaken.
     served_since: Cell<Instant>,
 }
 
@@ -310,16 +311,17 @@ impl Progress {
         Progress { moved_at: Cell::new(Instant::now()), served_since: Cell::new(Instant::now()) }
     }
 
-    /// A stream has moved after waiting since this time. Returns the current time.
+    /// Records that a stream made progress after waiting from `since`. Returns the current time.
     fn moved(&self, since: Instant) -> Instant {
         self.served_since.set(self.served_since.get().max(since));
         self.moved_at.set(Instant::now());
         self.moved_at.get()
     }
 
-    /// Fails once others need the memory of a stream that has waited since this time, and the client is the cause.
+    /// Fails once the client has stalled a stream and other requests need its memory. The wait began at `since`.
     ///
-    /// On a slow link, a stream may wait long for its turn. It has stalled only if it was overtaken, or if the whole connection is silent.
+    /// On a slow link, a stream may wait a long time for its turn. It counts as stalled only if another stream overtook
+    /// it, or if the whole connection makes no progress.
     async fn stalled<T>(
         &self,
         session: &Session,
