@@ -1,4 +1,4 @@
-//! Settings as flags: turns the table of keys into arguments for clap.
+//! Command-line flags for settings. Generates clap's arguments from the table in `keys.rs`.
 
 use std::{collections::BTreeMap, ffi::OsString};
 
@@ -13,13 +13,13 @@ use crate::{input, join::JoinUrl};
 /// The flags that were given, as written. Flatten it into a command that takes settings.
 #[derive(Clone, Debug, Default)]
 pub struct Flags {
-    /// By the name that was used.
+    /// The values, keyed by the name or alias that the user typed.
     pub(super) given: BTreeMap<&'static str, String>,
     pub(super) role: Role,
 }
 
 impl Flags {
-    /// The flags of another command than `serve`, by name, as far as they were given.
+    /// Builds the flags for a command other than `serve` from names and values. Skips values that are `None`.
     pub fn of(given: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
         let given = given.into_iter().filter_map(|(name, text)| {
             assert!(Key::find(name).is_some(), "there is no key {name}");
@@ -28,7 +28,7 @@ impl Flags {
         Flags { given: given.collect(), role: Role::Member }
     }
 
-    /// The same for a pure discovery service.
+    /// Like `of`, but with the defaults of a standalone discovery service.
     pub fn of_discovery(given: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
         Flags { role: Role::Discovery, ..Flags::of(given) }
     }
@@ -67,7 +67,7 @@ impl Args for Flags {
 }
 
 fn arg(key: &'static Key, name: &'static str) -> Arg {
-    // As in Go, the last of several flags counts, a switch needs `=` before its value, and a value may begin with a dash.
+    // As in Go: the last repeat of a flag wins, a boolean needs `=` before its value, and a value may start with `-`.
     let arg = Arg::new(name).long(name).action(ArgAction::Set).overrides_with(name).allow_hyphen_values(true);
     let arg = if key.switch {
         arg.num_args(0..=1).require_equals(true).default_missing_value("true")
@@ -86,9 +86,12 @@ fn arg(key: &'static Key, name: &'static str) -> Arg {
     }
 }
 
-/// As in Go, flags may begin with one dash: `-data-dir x` is `--data-dir x`. This only applies to commands with settings and to
-/// known flags; the values of flags are not changed. `solder serve URL` is `solder serve --discovery URL`, and settings without
-/// a command are for `serve`.
+/// Normalizes the command line before clap parses it.
+///
+/// - As in Go, a flag may start with one dash: `-data-dir x` becomes `--data-dir x`. This applies only to known flags
+///   of commands that take settings. Flag values are not changed.
+/// - `solder serve URL` becomes `solder serve --discovery URL`.
+/// - Settings without a command imply `serve`.
 pub fn double_dashes(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = arguments.into_iter().collect();
     if is_for_serve(&arguments) {
@@ -111,7 +114,7 @@ pub fn double_dashes(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsStr
             continue;
         };
         let is_alone = !flag.contains('=');
-        // `--strict-reconfig-check false`: there is nothing else that `false` could belong to.
+        // Accept `--strict-reconfig-check false`, because `false` cannot belong to anything else.
         let is_switch = |word: &OsString| word.to_str().is_some_and(|word| input::switch(word).is_some());
         if let Some(value) = arguments.next_if(|word| key.switch && is_alone && is_switch(word)) {
             result.push(format!("{flag}={}", value.display()).into());
@@ -142,7 +145,7 @@ fn is_for_serve(arguments: &[OsString]) -> bool {
     is_setting
 }
 
-/// A flag with its key, in the form with two dashes.
+/// If `argument` is a known flag, returns its key and the argument rewritten with two dashes.
 fn known(argument: &str) -> Option<(&'static Key, String)> {
     let flag = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'))?;
     let name = flag.split_once('=').map_or(flag, |(name, _)| name);

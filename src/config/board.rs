@@ -1,7 +1,7 @@
 //! Board profiles: defaults for a kind of board.
 //!
-//! A profile is a file with settings that suit a kind of board, and two more keys: `description`, and `models`, the beginnings
-//! of the device tree's names for such boards. The profiles in `boards/` are part of the binary.
+//! A profile is a TOML file of settings with two extra keys: `description` and `models`. `models` lists prefixes of
+//! the device tree model names that the profile matches. The profiles in `boards/` are compiled into the binary.
 
 use std::path::PathBuf;
 
@@ -31,7 +31,7 @@ const BUILT_IN: [(&str, &str); 8] = [
     ("x86", include_str!("../../boards/x86.toml")),
 ];
 
-/// The profile for an unknown board with less memory than this.
+/// An unknown board with less than this many bytes of memory gets this profile.
 const SMALL: (u64, &str) = (700 << 20, "rpi-zero-2w");
 
 impl Profile {
@@ -63,7 +63,7 @@ format!("there is no board {name:?}{suggestion} (known: {names}, auto, none, or 
         }
     }
 
-    /// A user's own profile.
+    /// Reads a custom profile from a file.
     fn read(path: &PathBuf) -> Result<Profile, String> {
         let file = std::fs::read(path)
             .map_err(|error| format!("cannot read the profile {}: {error}", path.display()))?;
@@ -101,7 +101,7 @@ format!("there is no board {name:?}{suggestion} (known: {names}, auto, none, or 
     }
 }
 
-/// The profile with the longest matching name: `Raspberry Pi Zero 2 W` is not a `Raspberry Pi Zero`.
+/// Returns the profile with the longest matching prefix, so `Raspberry Pi Zero 2 W` wins over `Raspberry Pi Zero`.
 fn by_model(model: &str) -> Option<Profile> {
     let fit = |profile: &Profile| {
         let fitting =

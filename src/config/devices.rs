@@ -1,4 +1,4 @@
-//! The devices of this board: a table for each in the configuration file.
+//! Parses the device tables of the config file, and the GPIO, pigpio and MQTT settings.
 //!
 //! ```toml
 //! [devices.lamp]
@@ -32,7 +32,8 @@ use crate::{
     types::scaled,
 };
 
-/// What a device is: the first key that is there says it. Then the keys that it may have besides rules.
+/// The kinds of device. The first of these keys that a table has determines its kind. The list next to each kind holds
+/// the keys that it allows in addition to `RULES` or `SENSOR`.
 const KINDS: [(&str, &[&str]); 7] = [
     ("led", &["led"]),
     ("pwm", &["pwm", "line", "active-low", "period", "shortest-pulse", "longest-pulse"]),
@@ -57,11 +58,11 @@ const KINDS: [(&str, &[&str]); 7] = [
     ("line", &LINE),
 ];
 const LINE: [&str; 6] = ["line", "direction", "active-low", "bias", "debounce", "drive"];
-/// What says that a line is an input, or an output.
+/// Keys that imply that a line is an input. `OUTPUT` has those that imply an output.
 const INPUT: [&str; 1] = ["debounce"];
 const OUTPUT: [&str; 1] = ["drive"];
 const SENSOR: [&str; 8] = ["scale", "offset", "unit", "interval", "change", "min", "max", "retries"];
-/// What all outputs have.
+/// Keys that every kind of output allows.
 const RULES: [&str; 9] = [
     "pulse",
     "initial",
@@ -82,7 +83,7 @@ const MQTTS_PORT: u16 = 8883;
 const RETRIES: u32 = 2;
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
 
-/// `None`: nothing asks for devices.
+/// Returns `None` if GPIO is off, or if no setting needs it.
 pub(super) fn settings(reading: &mut Reading<'_>) -> Result<Option<Settings>, String> {
     let text = reading.text("gpio");
     let is_all = reading.switch("gpio-all")?;
@@ -107,7 +108,7 @@ pub(super) fn settings(reading: &mut Reading<'_>) -> Result<Option<Settings>, St
     Ok(Some(Settings { chips, is_all, report_bytes_a_day, devices, command_socket, location, trusts_clock }))
 }
 
-/// Where pigpiod's protocol is served.
+/// Parses the listen addresses and options for pigpiod's protocol.
 pub(super) fn pigpio(reading: &mut Reading<'_>) -> Result<pigpio::Settings, String> {
     let mut listen = Vec::new();
     for item in reading.list("pigpio") {
@@ -158,7 +159,7 @@ pub(super) fn mqtt(reading: &mut Reading<'_>) -> Result<Option<Broker>, String> 
     let user = user.map(|user| user.split_once(':').unwrap_or((user, "")));
     let place = place.trim_end_matches('/');
     let (host, port) = match place.rsplit_once(':') {
-        // Not within an IPv6 address.
+        // A colon inside an IPv6 address does not start the port.
         Some((host, port)) if !port.ends_with(']') => {
             (host, port.parse().map_err(|_| wrong("that is no port"))?)
         }
@@ -175,7 +176,7 @@ pub(super) fn mqtt(reading: &mut Reading<'_>) -> Result<Option<Broker>, String> 
     Ok(Some(broker))
 }
 
-/// `simulated:GPIO22=GPIO27,GPIO5=GPIO6`
+/// Parses the simulated lines that are connected to each other: `simulated:GPIO22=GPIO27,GPIO5=GPIO6`.
 fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
     let wrong = || format!("{text:?} is not known: write auto, off or for example simulated:GPIO22=GPIO27");
     let (kind, pairs) = text.split_once(':').ok_or_else(wrong)?;
@@ -205,7 +206,8 @@ fn devices(reading: &Reading<'_>) -> Result<BTreeMap<String, Device>, String> {
     reading.written.sections(Kind::Device).into_iter().map(device).collect()
 }
 
-/// Gives all outputs of a group its longest pause, so that it applies in both directions. Returns a warning for each group of one.
+/// Gives every output of an interlock group the group's longest pause, so that the pause applies in both directions.
+/// Returns a warning for each group with only one output.
 fn join_interlocks(devices: &mut BTreeMap<String, Device>) -> Vec<String> {
     let all = Vec::from_iter(devices.values().filter_map(|device| device.rules.interlock.clone()));
     let mut warnings = Vec::new();
@@ -223,7 +225,7 @@ fn join_interlocks(devices: &mut BTreeMap<String, Device>) -> Vec<String> {
     warnings
 }
 
-/// A line has no levels between off and on: what the settings ask for is on.
+/// A GPIO line is either on or off. Rounds partial `initial` and `failsafe` levels up to on, and returns warnings.
 fn only_switches(name: &str, device: &mut Device) -> Vec<String> {
     let devices::Kind::Output(_) = device.kind else { return Vec::new() };
     let rules = &mut device.rules;
@@ -237,7 +239,8 @@ fn only_switches(name: &str, device: &mut Device) -> Vec<String> {
     between.map(switched).collect()
 }
 
-/// Other programs give these times in milliseconds.
+/// Warns if `debounce` or `pulse` is 1 or more without a unit. Solder reads seconds, but other programs use
+/// milliseconds.
 fn warn_without_unit(reading: &mut Reading<'_>) {
     let sections = reading.written.sections(Kind::Device);
     for (section, key) in sections.iter().flat_map(|section| [(section, "debounce"), (section, "pulse")]) {
@@ -252,7 +255,8 @@ fn warn_without_unit(reading: &mut Reading<'_>) {
     }
 }
 
-/// Only one of two devices gets a line. This is no error: the other devices of the board, and its store, do not need that.
+/// Warns about devices that share a line, because only one of them can work. This is not an error, so that the
+/// store and the other devices still run.
 fn shared(devices: &BTreeMap<String, Device>) -> Vec<String> {
     let mut first: BTreeMap<&str, &str> = BTreeMap::new();
     let mut warnings = Vec::new();
@@ -270,14 +274,14 @@ fn shared(devices: &BTreeMap<String, Device>) -> Vec<String> {
 }
 
 impl Section<'_> {
-    /// A value, read by this function.
+    /// Parses the value of `key` with `read`. Returns `None` if the key is absent.
     fn get<T>(&self, key: &str, read: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, String> {
         let Some(entry) = self.entry(key) else { return Ok(None) };
         let wrong = |error| self.wrong_at(Some(entry), format_args!("{key}: {error}"));
         read(&entry.text).map(Some).map_err(wrong)
     }
 
-    /// One of several words.
+    /// Parses a value that must be one of `words`.
     fn word<T: Copy>(&self, key: &str, words: &[(&str, T)]) -> Result<Option<T>, String> {
         self.get(key, |text| {
             let plain = input::bare(text).to_ascii_lowercase().replace(['_', ' '], "-");
@@ -361,7 +365,7 @@ impl Section<'_> {
                 ));
             }
         };
-        // What LEDs and fans like, and what servos need.
+        // Servos need a period of 20 ms. LEDs and fans work well with 1 ms.
         let usual = Duration::from_millis(if pulses.is_some() { 20 } else { 1 });
         let period = self.time("period")?.unwrap_or(usual);
         match pulses {
@@ -392,7 +396,7 @@ impl Section<'_> {
 
     fn sensor(&self, line: &str, source: Source) -> Result<Device, String> {
         let unit = self.get("unit", |text| Ok(text.to_owned()))?;
-        // Another scale means another unit.
+        // The kernel's unit no longer applies if the user sets a scale.
         let kernel_unit =
             unit_of_sensor(line).filter(|_| self.entry("scale").is_none() && !line.starts_with('/'));
         let sensor = Sensor {
@@ -431,7 +435,7 @@ impl Section<'_> {
         Ok(Device { counter: Some(counter), ..device })
     }
 
-    /// What the device is, by the key that says so.
+    /// Returns the kind of device, and rejects keys that this kind does not allow.
     fn check_keys(&self) -> Result<&'static str, String> {
         let mut kinds = KINDS.iter().filter(|(kind, _)| self.entry(kind).is_some());
         let Some((kind, own)) = kinds.next() else {
@@ -455,7 +459,7 @@ impl Section<'_> {
         Ok(kind)
     }
 
-    /// A device is an input unless something says that it is an output.
+    /// A line is an input unless `direction` or an output-only key makes it an output.
     fn is_output(&self) -> Result<bool, String> {
         let has = |keys: &[&'static str]| keys.iter().copied().find(|key| self.entry(key).is_some());
         let given = self.word("direction", &[("input", false), ("output", true)])?;

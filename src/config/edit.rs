@@ -1,10 +1,11 @@
-//! Changes one setting in the text of a settings file. Everything else in it, comments included, stays as it is.
+//! Changes one setting in the text of a config file. Everything else is preserved, including comments.
 
 use super::file::{self, Entry};
 use crate::input;
 
-/// The text with `key = "value"`: in the place of the line that sets the key, else below the commented line that shows it, else at the
-/// end. Errors: a sentence that names the line.
+/// Returns the file's text with `key = "value"` set. It replaces the line that sets the key. If there is none, the
+/// setting goes below a commented-out example of the key, or else at the end of the top-level settings. An error names
+/// the line number.
 pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, String> {
     let is_key = |entry: &&Entry| entry.table.is_none() && entry.key.eq_ignore_ascii_case(key);
     let entries = file::entries(file)?;
@@ -15,14 +16,14 @@ pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, Strin
     match place {
         Some(place) => lines[place] = &setting,
         None => {
-            // What stands behind the first table belongs to a table.
+            // Everything after the first table header belongs to a table, so insert before it.
             let end = lines.iter().position(|line| line.trim_start().starts_with('[')).unwrap_or(lines.len());
             let shown = lines[..end].iter().rposition(|line| shows(line, key));
             lines.insert(shown.map_or(end, |shown| shown + 1), &setting);
         }
     }
     let changed = lines.join("\n") + "\n";
-    // A value may go on over several lines, of which the first alone was replaced.
+    // Only the first line of a multi-line value was replaced. Parse the result to check that nothing else changed.
     let others = |entries: Vec<Entry>| -> Vec<_> {
         let others = entries.into_iter().filter(|entry| !is_key(&entry));
         others.map(|entry| (entry.table, entry.key, entry.text)).collect()
@@ -39,7 +40,7 @@ pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, Strin
     ))
 }
 
-/// `#discovery = ..`
+/// Returns true if `line` is a commented-out example of `key`, such as `#discovery = ..`.
 fn shows(line: &str, key: &str) -> bool {
     let setting = line.trim_start().strip_prefix('#').map(str::trim_start);
     setting.and_then(|line| line.strip_prefix(key)).is_some_and(|rest| rest.trim_start().starts_with('='))

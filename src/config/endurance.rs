@@ -1,14 +1,15 @@
-//! How much can be written to the board's card before it is worn out: `30TB`, or `30 TBW` as data sheets have it.
+//! Parses `card-endurance`: how much can be written to the SD card before it wears out. Accepts `30TB`, or `30 TBW` as
+//! in data sheets.
 
 use super::reading::Reading;
 use crate::input;
 
 const KEY: &str = "card-endurance";
 
-/// Less is a number without its unit.
+/// A smaller value means that the user forgot the unit.
 const BYTES_MIN: i64 = 1 << 30;
 
-/// `None`: it is not known.
+/// Returns the endurance in bytes, or `None` if it is unknown.
 pub(super) fn settings(reading: &mut Reading<'_>) -> Result<Option<u64>, String> {
     let bytes = reading.read(KEY, bytes)?;
     Ok(u64::try_from(bytes).ok().filter(|bytes| *bytes > 0))

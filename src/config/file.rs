@@ -1,4 +1,4 @@
-//! A file of settings: TOML, one key a setting, and a table for each device and each service.
+//! Parses a config file. It is TOML, with one key per setting and one table per device or service.
 //!
 //! ```toml
 //! # A board by the door.
@@ -11,7 +11,7 @@
 //! direction = "output"
 //! ```
 //!
-//! If a file is not valid TOML because quotation marks are missing or typographic, it is read as intended: `name = door`.
+//! The parser is lenient about missing or typographic quotation marks, so `name = door` works too.
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, path::Path};
 
@@ -38,7 +38,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// What stands before the name.
+    /// The prefix in the table header, such as `devices` in `[devices.lamp]`.
     pub(super) fn word(self) -> &'static str {
         match self {
             Kind::Device => "devices",
@@ -55,18 +55,18 @@ impl Kind {
     }
 }
 
-/// One setting of a file, with its value as a flag would have it.
+/// One setting from a file. Its value is converted to the text that the equivalent flag would take.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// The table to which it belongs. `None`: it is a setting of the board.
+    /// The table that contains the setting. `None` for a top-level setting.
     pub(super) table: Option<Table>,
-    /// Empty: it only says that there is such a table, which has no settings.
+    /// Empty in the placeholder entry of a table without settings.
     pub(super) key: String,
     pub(super) text: String,
     pub(super) line: usize,
 }
 
-/// What a file says of one device or service.
+/// All entries of one device or service table.
 pub(super) struct Section<'a> {
     pub(super) path: &'a Path,
     pub(super) kind: Kind,
@@ -79,19 +79,20 @@ impl Section<'_> {
         self.entries.iter().copied().find(|entry| entry.key.eq_ignore_ascii_case(key))
     }
 
-    /// A message about all of it.
+    /// Formats an error about the table as a whole.
     pub(super) fn wrong(&self, what: impl fmt::Display) -> String {
         self.wrong_at(None, what)
     }
 
-    /// The same with the line of one entry.
+    /// Formats an error with the line number of `entry`, or of the table's first entry if it is `None`.
     pub(super) fn wrong_at(&self, entry: Option<&Entry>, what: impl fmt::Display) -> String {
         let line = entry.or(self.entries.first().copied()).map_or(0, |entry| entry.line);
         format!("{}: line {line}: {} {}: {what}", self.path.display(), self.kind, self.name)
     }
 }
 
-/// The end of a message about a key that a section does not have: the one that was meant. Empty: that is not known.
+/// Returns the hint to append to an "unknown key" error: a similar key, or advice to move a top-level setting out of
+/// the table. Empty if neither applies.
 pub(super) fn hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> String {
     match (suggestion(key, known), Key::find(key)) {
         (hint, Some(key)) if hint.is_empty() => format!(
@@ -102,7 +103,7 @@ pub(super) fn hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Strin
     }
 }
 
-/// In the order of the file. The error is a sentence that begins with the line.
+/// Parses a file into entries, in file order. An error starts with the line number.
 pub(super) fn entries(file: &[u8]) -> Result<Vec<Entry>, String> {
     let file = input::text(file)?;
     let entries = read(&file).or_else(|_| {
@@ -119,7 +120,7 @@ pub(super) fn entries(file: &[u8]) -> Result<Vec<Entry>, String> {
     Ok(entries)
 }
 
-/// Makes TOML of `key = text`, `key: text` and `key = "text";`. A Markdown fence around copied text is dropped.
+/// Converts `key = text`, `key: text` and `key = "text";` to valid TOML. Drops Markdown fences around pasted text.
 fn quoted(line: &str) -> Cow<'_, str> {
     if line.starts_with("```") {
         return Cow::Borrowed("");
@@ -142,7 +143,7 @@ fn quoted(line: &str) -> Cow<'_, str> {
     if DeTable::parse(&plain).is_ok() { Cow::Owned(plain) } else { line }
 }
 
-/// `[devices."küche"]` for `[devices.küche]`: TOML wants quotation marks around all but a few letters.
+/// Rewrites `[devices.küche]` as `[devices."küche"]`, because TOML allows few characters in unquoted keys.
 fn table_header(text: &str) -> Option<String> {
     let (word, rest) = text.strip_prefix('[')?.split_once('.')?;
     let (name, _) = rest.split_once(']')?;
@@ -151,8 +152,8 @@ fn table_header(text: &str) -> Option<String> {
     is_meant.then(|| format!("[{}.{}]", word.trim(), toml::Value::from(name.trim())))
 }
 
-/// Drops a comment, which begins with a blank and `#`, `;` or `//`, and a `;` or `,` at the end. The `#` of a URL has no blank
-/// before it.
+/// Removes a trailing comment and a trailing `;` or `,`. A comment starts with `#`, `;` or `//` after whitespace, so
+/// the `#` in a URL is kept.
 fn without_comment(value: &str) -> &str {
     let is_comment = |place: &usize| {
         let (before, rest) = value.split_at(*place);
@@ -240,7 +241,7 @@ fn text(value: &DeValue<'_>) -> Result<String, String> {
     }
 }
 
-/// `{path = "/shop", version = 2}` as `path=/shop,version=2`
+/// Converts `{path = "/shop", version = 2}` to `path=/shop,version=2`.
 fn pairs_text(pairs: &DeTable<'_>) -> Result<String, String> {
     let pair = |(key, value): (&Spanned<DeString<'_>>, &Spanned<DeValue<'_>>)| {
         let text = text(value.get_ref())?;

@@ -14,16 +14,18 @@ pub(super) struct Key {
     pub(super) fate: Fate,
 }
 
+/// How Solder handles a key.
 #[derive(Debug)]
 pub(super) enum Fate {
     /// Solder uses it.
     Used(Used),
-    /// etcd has it, and Solder does not need it: there is a warning with this reason.
+    /// An etcd setting that Solder does not need. It is ignored, with a warning that gives this reason.
     Needless(&'static str),
-    /// Refused with this reason, unless the value is one that changes nothing.
+    /// Rejected with the reason `because`, unless the value is one of the harmless values in `unless`.
     Refused { unless: &'static [&'static str], because: &'static str },
 }
 
+/// The default value and help text of a key that Solder uses.
 #[derive(Debug)]
 pub(super) struct Used {
     pub(super) default: &'static str,
@@ -92,9 +94,13 @@ impl Key {
     }
 }
 
-/// Builds the table of settings. First those that are used, in blocks with a `cfg` attribute each: group, name, form of the value,
-/// default, further properties, and help. Then the others: what becomes of them and why, and their names, with the word
-/// `switch` before those that are switches.
+/// Builds the table of settings.
+///
+/// The settings that Solder uses come first, in blocks that each have a `cfg` attribute. A row has the group, name,
+/// value placeholder, default, optional modifiers and help text.
+///
+/// The last block has the ignored and rejected settings. A row has a `Fate` and the names that it applies to. The word
+/// `switch` marks a boolean flag.
 macro_rules! table {
     (
         $(#[$when:meta] { $($group:ident $name:literal $value:literal = $default:literal $(, $($also:ident($($of:literal)?))+)?: $help:literal;)* })*
@@ -111,7 +117,7 @@ macro_rules! table {
     };
 }
 
-/// In the order in which they are shown.
+/// All settings, in display order.
 pub(super) const KEYS: &[Key] = table! {
     #[cfg(true)] {
         Member "config-file" "FILE" = "": "Settings in TOML, under the names of the flags; flags and environment variables go before it";
@@ -168,9 +174,9 @@ pub(super) const KEYS: &[Key] = table! {
         Clients "bcrypt-cost" "COST" = "10", by_profile(): "What it costs to check a password; each step doubles the time";
         Clients "max-request-bytes" "BYTES" = "1572864", by_profile(): "Largest request";
         Clients "max-txn-ops" "N" = "128", by_profile(): "Most operations in one transaction";
-        // Not etcd's '*': any web page could write to a board on the reader's network.
+        // etcd defaults to '*', which would let any web page write to a board on its visitor's network.
         Clients "cors" "ORIGINS" = "": "Web origins that may use this member, besides its own; '*': all";
-        // Not etcd's '*': a name that is rebound to 127.0.0.1 would reach a member that trusts its own machine.
+        // etcd defaults to '*', which would let DNS rebinding reach a member that trusts requests from 127.0.0.1.
         Clients "host-whitelist" "HOSTS" = "":
             "Host names that requests to loopback addresses may have, besides this board's own; '*': all";
         Clients "watch-progress-notify-interval" "DURATION" = "10m", or("experimental-watch-progress-notify-interval") by_profile():
@@ -179,7 +185,7 @@ pub(super) const KEYS: &[Key] = table! {
             "Requests that take longer are named in the log";
         Clients "discovery-public" "BOOL" = "false", switch(): "Make discovery URLs (/new) for clients on other boards, too";
         Log "log-level" "LEVEL" = "info", by_profile(): "debug, info, warn, error, panic or fatal";
-        // Not etcd's json, because people read the log.
+        // etcd defaults to json. Solder's log is meant for people to read.
         Log "log-format" "FORMAT" = "console", by_profile(): "'console': readable lines; 'json': a JSON object on each line";
         Board "board" "BOARD" = "none": "Profile that sets defaults: its name, 'auto', 'none', or the path of a file";
         Board "pending-bytes-max" "BYTES" = "8388608", by_profile():

@@ -1,4 +1,4 @@
-//! Settings: from flags, variables and files to checked values.
+//! Reads settings from flags, environment variables and files, and validates them.
 //!
 //! ```text
 //!   flag  >  SOLDER_... variable  >  --config-file  >  board profile  >  default
@@ -9,15 +9,16 @@
 //!            Settings: typed, absolute, checked                    settings.rs
 //! ```
 //!
-//! One table (`keys.rs`) has all keys, their meaning, and how Solder handles them. Flags, environment variables, the keys of the
-//! file and the output of `solder check-config` are made from it. Names and meanings are etcd's.
-//! - Settings that etcd has and Solder does not need are accepted with a warning.
-//! - Settings that Solder does not support (yet) are refused, unless the value changes nothing.
-//! - Unknown settings are refused with the nearest known name.
+//! One table in `keys.rs` lists all keys, their meaning, and how Solder handles them. The flags, environment variables,
+//! config file keys and the output of `solder check-config` are generated from it. Names and meanings follow etcd.
 //!
-//! Unlike etcd, a `--config-file` does not switch off flags and environment variables: each key is looked up on its own.
+//! - An etcd setting that Solder does not need is accepted with a warning.
+//! - A setting that Solder does not support is rejected, unless its value has no effect.
+//! - An unknown setting is rejected, and the error suggests the closest known name.
 //!
-//! Not here: sockets, the contents of the data directory. Reading settings changes nothing.
+//! Unlike in etcd, `--config-file` does not disable flags and environment variables. Each key is looked up separately.
+//!
+//! Reading settings has no side effects. This module opens no sockets and does not read the store.
 
 mod arguments;
 mod board;
@@ -47,18 +48,18 @@ pub use quota::{Room, quota_bytes};
 pub use settings::{Budget, ClientTls, Settings};
 pub use surroundings::Surroundings;
 
-/// The settings of `solder serve` on this machine. Errors: one line with the source and what to do.
+/// Loads the settings of `solder serve` on this machine. An error is one line with the setting's source and the fix.
 pub fn load(flags: &Flags) -> Result<Settings, String> {
     resolve(flags, &Surroundings::here()?)
 }
 
-/// The same for a described machine.
+/// Like `load`, but for the machine that `surroundings` describes.
 pub fn resolve(flags: &Flags, surroundings: &Surroundings) -> Result<Settings, String> {
     let written = written::Written::gather(flags, surroundings)?;
     resolve::settings(&written, surroundings).map(|(settings, _)| settings)
 }
 
-/// Do flags or variables describe a server, or the directory of its settings?
+/// Returns true if a flag or environment variable sets any server setting or the config directory.
 pub fn is_described(flags: &Flags, surroundings: &Surroundings) -> bool {
     !written::Written::given(flags, surroundings).is_empty()
         || surroundings.environment.contains_key("CONFIGURATION_DIRECTORY")

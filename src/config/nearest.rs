@@ -1,14 +1,14 @@
-//! Finds the name that a user may have meant.
+//! Suggests the closest known name for a misspelled one.
 
 use strsim::levenshtein;
 
-/// The candidate with the fewest different letters, if they are few.
+/// Returns the candidate with the smallest edit distance, if that distance is small enough.
 pub(super) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let (distance, best) = candidates.map(|candidate| (levenshtein(name, candidate), candidate)).min()?;
     (distance <= (name.len() / 3).max(1)).then_some(best)
 }
 
-/// ": did you mean `x`?", or nothing.
+/// Returns ": did you mean `x`?", or an empty string if no candidate is close.
 pub(super) fn suggestion<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> String {
     nearest(name, candidates).map(|best| format!(": did you mean `{best}`?")).unwrap_or_default()
 }

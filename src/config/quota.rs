@@ -1,32 +1,33 @@
-//! How large the database may become before writes are refused.
+//! Computes the default quota: the database size at which writes are rejected.
 
 /// etcd's default.
 pub(super) const QUOTA_DEFAULT_BYTES: u64 = 2 << 30;
 
-/// The smallest quota that is of use. If even that does not fit, the disk will report it.
+/// The smallest useful quota. If the disk is too small even for this, writes fail with a disk error instead.
 const QUOTA_BYTES_MIN: u64 = 16 << 20;
 
-/// The largest map of a database. With 32-bit words the address space is 2 or 3 GiB, in pieces.
+/// The size limit of the database's memory map. A 32-bit process has 2 or 3 GiB of fragmented address space.
 pub(super) fn map_bytes_max(word_bits: u32) -> u64 {
     if word_bits == 32 { 1 << 30 } else { 1 << 46 }
 }
 
-/// The space on the disk of the data directory.
+/// Disk space figures for the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// For users other than root.
+    /// The space available to users other than root.
     pub free_bytes: u64,
     /// The size of the existing database.
     pub database_bytes: u64,
 }
 
-/// The quota of a member without a setting: the least of
-/// - the profile's value, or etcd's 2 GiB;
-/// - half of the map: the other half is for pending changes, tombstones, and pages that a long read keeps;
-/// - with a profile, half of the disk space that is free or already the database's, because defragmentation makes a second copy.
-///   (Without a profile etcd's rule applies, which ignores the disk.)
+/// Returns the default quota, which is the smallest of:
 ///
-/// A small disk does not lower it below 16 MiB.
+/// - The profile's value, or etcd's 2 GiB.
+/// - Half of the memory map. The other half is for pending changes, tombstones, and pages that a long read keeps.
+/// - With a profile, half of the free disk space plus half of the database's size, because defragmentation makes a
+///   second copy. Without a profile the disk is ignored, as in etcd.
+///
+/// A small disk does not lower the quota below 16 MiB.
 pub fn quota_bytes(profile_bytes: Option<u64>, map_bytes: u64, room: Option<Room>) -> u64 {
     let by_map = profile_bytes.unwrap_or(QUOTA_DEFAULT_BYTES).min(map_bytes / 2);
     match (profile_bytes, room) {

@@ -1,4 +1,4 @@
-//! Converts texts to values, and notes each with its source for the report.
+//! Parses the text of settings into typed values. Records each value and its source for `solder check-config`.
 
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive, path::PathBuf, time::Duration};
 
@@ -11,6 +11,7 @@ use crate::input::{self, Url, write_duration};
 /// For each key, the value as TOML and its source.
 pub(super) type Report = BTreeMap<&'static str, (toml::Value, String)>;
 
+/// Reads typed values from the raw settings, and collects the report and warnings.
 pub(super) struct Reading<'a> {
     pub(super) written: &'a Written,
     pub(super) surroundings: &'a Surroundings,
@@ -23,7 +24,7 @@ impl Reading<'_> {
         self.written.value(key).source
     }
 
-    /// Was it set for this member, rather than by a default or a board profile?
+    /// Returns true if the user set this key, as opposed to a default or a board profile.
     pub(super) fn is_given(&self, key: &str) -> bool {
         !matches!(self.source(key), Source::Default | Source::Profile { .. })
     }
@@ -32,17 +33,17 @@ impl Reading<'_> {
         format!("{}: {what}", self.source(key).place(key))
     }
 
-    /// Notes a value that was derived, and from what.
+    /// Records a derived value in the report. `how` says what it was derived from.
     pub(super) fn derive(&mut self, key: &'static str, value: impl Into<toml::Value>, how: impl ToString) {
         self.report.insert(key, (value.into(), how.to_string()));
     }
 
-    /// Notes a value in the form in which it is used.
+    /// Records the effective value of a key in the report.
     pub(super) fn note(&mut self, key: &'static str, value: impl Into<toml::Value>) {
         self.derive(key, value, self.source(key));
     }
 
-    /// What `read` makes of the text.
+    /// Parses the key's text with `read`. Prefixes an error with the key's source.
     pub(super) fn parse<T>(
         &self,
         key: &str,
@@ -51,7 +52,7 @@ impl Reading<'_> {
         read(&self.written.value(key).text).map_err(|error| self.error(key, error))
     }
 
-    /// The same for a value that is noted as it is.
+    /// Like `parse`, but also records the value in the report.
     pub(super) fn read<T: Copy + Into<toml::Value>>(
         &mut self,
         key: &'static str,
@@ -68,7 +69,7 @@ impl Reading<'_> {
         text
     }
 
-    /// One of several words.
+    /// Parses a value that must be one of `words`.
     pub(super) fn word<T: Copy>(&mut self, key: &'static str, words: &[(&str, T)]) -> Result<T, String> {
         let (word, meaning) = self.parse(key, |text| {
             let found = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(text));
@@ -116,7 +117,7 @@ impl Reading<'_> {
         self.surroundings.path(text).map_err(|error| self.error(key, error))
     }
 
-    /// The path of a file. `None`: none is named.
+    /// Parses a file path. Returns `None` if the setting is empty.
     pub(super) fn file(&mut self, key: &'static str) -> Result<Option<PathBuf>, String> {
         let surroundings = self.surroundings;
         self.optional(key, |text| surroundings.path(text))
@@ -131,7 +132,7 @@ impl Reading<'_> {
         if self.text(key).is_empty() { Ok(None) } else { self.parse(key, read).map(Some) }
     }
 
-    /// URLs or hosts; empty items are ignored.
+    /// Splits a list of URLs or hosts. Empty items are ignored.
     pub(super) fn list(&mut self, key: &'static str) -> Vec<String> {
         let items: Vec<String> = input::words(&self.written.value(key).text).map(str::to_string).collect();
         self.note(key, items.clone());

@@ -1,4 +1,4 @@
-//! The output of `solder check-config`: a configuration file that gives these settings when used with `--config-file`.
+//! Formats the output of `solder check-config`. It is a config file that reproduces the effective settings.
 
 use std::{fmt::Write as _, path::PathBuf};
 

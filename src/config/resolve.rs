@@ -1,4 +1,4 @@
-//! Turns settings as written into settings as used, by etcd's rules and those for small boards.
+//! Validates the raw settings and derives the effective ones, following etcd's rules and Solder's for small boards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -77,7 +77,7 @@ pub(super) fn settings(written: &Written, surroundings: &Surroundings) -> Result
              --peer-trusted-ca-file"
             .into());
     }
-    // With a URL to join by, this board makes its own keys.
+    // With a join URL the board generates its own keys, so it needs no certificate files.
     if discovery.is_none() && peer_tls.is_none() {
         let mut all = texts(&listen_peer).into_iter().chain(initial_cluster.values().flatten().cloned());
         if let Some(url) = all.find(|url| url.starts_with("https:")) {
@@ -176,7 +176,8 @@ fn refuse_what_cannot_be(reading: &mut Reading<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The name, and whether it is a default: etcd's with --initial-cluster, else the host's name.
+/// Returns the member's name, and whether it is a default. The default is the host name, or etcd's `default` if
+/// --initial-cluster is set.
 fn name(reading: &mut Reading<'_>) -> Result<(String, bool), String> {
     let name = reading.text("name");
     if !reading.is_given("name") {
@@ -196,7 +197,7 @@ fn name(reading: &mut Reading<'_>) -> Result<(String, bool), String> {
     Ok((reading.parse("name", checked_name)?, false))
 }
 
-/// The name is part of --initial-cluster and of the data directory's name.
+/// Rejects characters that would break --initial-cluster or the data directory's name, which both contain the name.
 fn checked_name(name: &str) -> Result<String, String> {
     match name.chars().find(|c| ",=/".contains(*c) || c.is_control()) {
         Some(c) => Err(format!("{name:?} has a {c:?} in it")),
@@ -216,7 +217,7 @@ fn discovery(reading: &mut Reading<'_>) -> Result<Option<JoinUrl>, String> {
     JoinUrl::parse(&text).map(Some).map_err(|error| reading.error("discovery", error))
 }
 
-/// Reads the URL from a file if there is one of this name, so that the secret does not appear in the list of processes.
+/// Reads the URL from the file `name`, if it exists. Using a file keeps the secret out of the process list.
 fn discovery_file(reading: &Reading<'_>, name: &str) -> Result<Option<String>, String> {
     let error = |error| reading.error("discovery", error);
     let path = reading.path("discovery", name)?;
@@ -231,8 +232,9 @@ fn discovery_file(reading: &Reading<'_>, name: &str) -> Result<Option<String>, S
     input::text(&text).map(Some).map_err(|what| error(format!("{}: {what}", path.display())))
 }
 
-/// Once others are invited, this board listens for peers on all addresses unless some are given, and always with TLS. A default
-/// value does not count as given, so that a file with all settings means the same.
+/// Computes how peers reach this board once it has invited others. It then always uses TLS, and listens on all
+/// addresses unless the user set specific ones. A value equal to the default counts as unset, so that a config file
+/// that lists every default behaves the same as an empty one.
 fn reach(listen_peer: &[Url], advertised: &[String], discovery: Option<&JoinUrl>) -> Reach {
     let secured = |url: &Url| Url { is_tls: true, ..url.clone() };
     let listen = if texts(listen_peer) == [DEFAULT_LISTEN_PEER] {
@@ -250,7 +252,8 @@ fn reach(listen_peer: &[Url], advertised: &[String], discovery: Option<&JoinUrl>
     }
 }
 
-/// The settings of a cluster that boards join by a URL; the most learners of any other; and whether autopilot is on from the first.
+/// Returns the autopilot settings for a cluster that boards join by URL, the learner limit for any other cluster, and
+/// whether autopilot is on from the start.
 fn autopilot(reading: &mut Reading<'_>) -> Result<(Autopilot, usize, bool), String> {
     const LEARNERS: &str = "max-learners";
     let voters = reading.number("voters", 0..=limits::VOTERS_MAX.into())? as u32;
@@ -267,8 +270,8 @@ fn autopilot(reading: &mut Reading<'_>) -> Result<(Autopilot, usize, bool), Stri
         replace_after_s: replace_after.as_secs() as u32,
         learners_max: if is_given { learners } else { default.learners_max },
     };
-    // etcd's default of one suits operators who promote learners. Where the cluster chooses its voters, it needs two at first, and
-    // all may stay.
+    // etcd's default of one learner suits manual promotion. Autopilot needs two learners at first, and all learners
+    // may stay in the cluster.
     if is_given || voters == 0 {
         return Ok((autopilot, learners as usize, voters > 0));
     }
@@ -296,7 +299,7 @@ fn data_dir(reading: &mut Reading<'_>, name: &str) -> Result<PathBuf, String> {
     let (path, how) = match state.filter(|state| !state.is_empty()) {
         Some(state) => (PathBuf::from(state), "STATE_DIRECTORY"),
         None => {
-            // As it was before boards took the names of their hosts.
+            // Do not use the host name here: older versions named the default directory after etcd's default name.
             let name = if reading.is_given("name") { name } else { DEFAULT_NAME };
             (surroundings.directory.join(reading.written.role.data_dir(name)), "default")
         }
@@ -340,8 +343,8 @@ fn listen_metrics(reading: &mut Reading<'_>) -> Result<Vec<SocketAddr>, String> 
     addresses(reading, KEY, &urls)
 }
 
-/// etcd refuses to listen on other addresses without --advertise-client-urls. Solder publishes the listen addresses.
-/// `http://0.0.0.0:2379` is kept: the member publishes its current address for it, which may change.
+/// Defaults to the listen addresses, whereas etcd requires --advertise-client-urls for non-default listen addresses.
+/// `http://0.0.0.0:2379` is kept as is. The member replaces it with its current address, which may change.
 fn advertise_client_urls(reading: &mut Reading<'_>, listened: Vec<Url>) -> Result<Vec<String>, String> {
     const KEY: &str = "advertise-client-urls";
     let urls = reading.urls(KEY)?;
@@ -361,12 +364,12 @@ fn advertise_client_urls(reading: &mut Reading<'_>, listened: Vec<Url>) -> Resul
     Ok(urls)
 }
 
-/// `http://:2379` stands for all IPv4 addresses, too.
+/// Formats a URL, and rewrites `http://:2379` as `http://0.0.0.0:2379`. Both mean all IPv4 addresses.
 fn everywhere_by_address(url: Url) -> String {
     if url.host.is_empty() { Url { host: "0.0.0.0".into(), ..url }.to_string() } else { url.to_string() }
 }
 
-/// Only checked here; the member binds them.
+/// Validates the peer listen URLs. They are bound later.
 fn listen_peer(reading: &mut Reading<'_>) -> Result<Vec<Url>, String> {
     const KEY: &str = "listen-peer-urls";
     let urls = reading.urls(KEY)?;
@@ -377,8 +380,8 @@ fn listen_peer(reading: &mut Reading<'_>) -> Result<Vec<Url>, String> {
 
 type Members = BTreeMap<String, Vec<String>>;
 
-/// This member's peer URLs, and the first members of the cluster. The URLs in --initial-cluster must be the same; if only one of the two
-/// was given, it is used for both.
+/// Returns this member's peer URLs and the cluster's initial members. --initial-advertise-peer-urls must match this
+/// member's URLs in --initial-cluster. If only one of the two flags is set, the other is derived from it.
 fn members(reading: &mut Reading<'_>, name: &str) -> Result<(Vec<String>, Members), String> {
     const KEY: &str = "initial-advertise-peer-urls";
     let urls = reading.urls(KEY)?;
@@ -415,7 +418,7 @@ fn members(reading: &mut Reading<'_>, name: &str) -> Result<(Vec<String>, Member
     Ok((own, cluster.iter().map(|(name, urls)| (name.clone(), texts(urls))).collect()))
 }
 
-/// `a=http://x:1,a=http://y:1,b=http://z:1`
+/// Parses `a=http://x:1,a=http://y:1,b=http://z:1`.
 fn initial_cluster(reading: &mut Reading<'_>) -> Result<BTreeMap<String, Vec<Url>>, String> {
     let text = reading.text("initial-cluster");
     let mut cluster: BTreeMap<String, Vec<Url>> = BTreeMap::new();
@@ -435,7 +438,8 @@ fn initial_cluster(reading: &mut Reading<'_>) -> Result<BTreeMap<String, Vec<Url
     Ok(cluster)
 }
 
-/// Needs all three files or none. Peers always have to show certificates: `--peer-client-cert-auth=false` changes nothing.
+/// Requires all three files or none. Peers must always present a certificate, so `--peer-client-cert-auth=false` has
+/// no effect.
 fn peer_tls(reading: &mut Reading<'_>) -> Result<Option<TlsFiles>, String> {
     const KEYS: [&str; 3] = ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"];
     let wanted = reading.switch("peer-client-cert-auth")?;
@@ -451,7 +455,7 @@ fn peer_tls(reading: &mut Reading<'_>) -> Result<Option<TlsFiles>, String> {
     Ok(Some(TlsFiles { cert: path(0)?, key: path(1)?, trusted_ca: path(2)? }))
 }
 
-/// Needs the certificate and its key, or neither. `None`: boards that joined by a URL make their own.
+/// Requires both the certificate and its key, or neither. Without them, a board that joined by URL generates its own.
 fn client_tls(reading: &mut Reading<'_>) -> Result<(Option<ClientTls>, Policy), String> {
     let wanted = reading.switch("client-cert-auth")?;
     let (cert, key) = (reading.file("cert-file")?, reading.file("key-file")?);
@@ -509,8 +513,8 @@ fn budget(reading: &mut Reading<'_>) -> Result<Budget, String> {
     })
 }
 
-/// The map is limited by the word size. A default or a profile's value is lowered to that limit, and raised for a larger quota
-/// on 64-bit boards; a value that the user has set is used or refused.
+/// Returns the size of the database's memory map, which the word size limits. A default or profile value is raised to
+/// twice an explicit quota, and capped at that limit. A value that the user set is rejected if it is too large.
 fn map_bytes(reading: &mut Reading<'_>) -> Result<u64, String> {
     const KEY: &str = "db-map-bytes";
     let word_bits = reading.surroundings.word_bits;
@@ -550,7 +554,7 @@ fn quota(reading: &mut Reading<'_>, budget: &Budget, data_dir: &Path) -> Result<
             Err(reading.error(KEY, what))
         };
     }
-    // An explicit 0 asks for etcd's default, whatever the profile has.
+    // An explicit 0 selects etcd's default and overrides the profile.
     let profile = matches!(reading.source(KEY), Source::Profile { .. }).then_some(wanted);
     let bytes = quota_bytes(profile, budget.db_map_bytes_max, (reading.surroundings.room)(data_dir));
     let how = match bytes {
@@ -596,7 +600,8 @@ fn origins(reading: &mut Reading<'_>) -> Result<Vec<String>, String> {
     Ok(origins)
 }
 
-/// Warnings for `*.local` and `10.0.0.0/24`, which match no host. Not errors, because earlier versions accepted them.
+/// Warns about patterns such as `*.local` and `10.0.0.0/24`, which match no host. They are not errors, because older
+/// versions accepted them.
 fn warn_of_patterns(reading: &mut Reading<'_>) {
     for key in ["cors", "host-whitelist"] {
         let is_pattern = |one: &String| {
@@ -611,7 +616,7 @@ fn warn_of_patterns(reading: &mut Reading<'_>) {
     }
 }
 
-/// As in etcd, 0 asks for the default.
+/// As in etcd, 0 selects the default.
 fn watch_progress_interval(reading: &mut Reading<'_>) -> Result<Duration, String> {
     const KEY: &str = "watch-progress-notify-interval";
     let interval = reading.duration(KEY, Duration::ZERO)?;

@@ -1,12 +1,12 @@
-//! The purpose of a process, which changes some defaults.
+//! The defaults that differ between a cluster member and a standalone discovery service.
 
-/// See the head of this file.
+/// What this process runs as.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Role {
     /// A member of a cluster, or a single store.
     #[default]
     Member,
-    /// A pure discovery service: it serves other boards, has no peers, and needs no history.
+    /// A standalone discovery service. It serves other boards, has no peers, and needs no history.
     Discovery,
 }
 

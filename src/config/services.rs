@@ -1,4 +1,4 @@
-//! The services of this board: a table for each in the configuration file, and how they are found.
+//! Parses the service tables of the config file, and the DNS and mDNS settings for finding services.
 //!
 //! ```toml
 //! [service.web]
@@ -24,7 +24,7 @@ use crate::{
 
 const DNS_PORT: u16 = 8600;
 
-/// `joins`: this board belongs to a cluster of boards that join by a URL.
+/// `joins` is true if this board's cluster is one that boards join by URL.
 pub(super) fn settings(reading: &mut Reading<'_>, joins: bool) -> Result<Settings, String> {
     let services = services(reading)?;
     let given = reading.list("dns");
@@ -55,12 +55,12 @@ pub(super) fn on_alert(reading: &mut Reading<'_>) -> Result<Option<Program>, Str
     reading.optional("on-alert", |text| Program::parse(text, alert::TIME_LIMIT))
 }
 
-/// Where programs run. `None`: as children of this process.
+/// The socket of the systemd unit that runs external programs. With `None`, they run as children of this process.
 pub(super) fn command_socket(reading: &mut Reading<'_>) -> Result<Option<PathBuf>, String> {
     reading.optional("command-socket", |path| input::path(path, None))
 }
 
-/// `127.0.0.1:8600`, `localhost`, `8600`
+/// Parses a listen address such as `127.0.0.1:8600`, `localhost` or `8600`. `port` is the default port.
 pub(super) fn place(text: &str, port: u16) -> Option<SocketAddr> {
     let text = input::bare(text).replace("localhost", "127.0.0.1");
     let address = text.parse().ok().or_else(|| Some(SocketAddr::new(text.parse().ok()?, port)));
@@ -85,7 +85,7 @@ fn services(reading: &Reading<'_>) -> Result<BTreeMap<String, Service>, String> 
         }
         let pairs = settings().map(|entry| (entry.key.to_ascii_lowercase(), entry.text.clone())).collect();
         let service = Service::read(&pairs, true).map_err(|found| wrong(&found.key, found.what))?;
-        // `[service.web]` and `[service.Web]` are one name.
+        // `[service.web]` and `[service.Web]` name the same service.
         if all.insert(name.clone(), service).is_some() {
             return Err(wrong("", format!("another table describes {name} already")));
         }

@@ -1,4 +1,4 @@
-//! Settings as used: typed, with absolute paths.
+//! The effective settings: validated, typed, and with absolute paths.
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -14,11 +14,11 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub name: String,
-    /// The name is a default: if another member has it, another may be used.
+    /// True if the name is a default. The cluster may then choose another name if this one is taken.
     pub is_default_name: bool,
     pub data_dir: PathBuf,
     pub listen_client: Vec<SocketAddr>,
-    /// Those of them that refuse plain HTTP.
+    /// The addresses in `listen_client` that reject plain HTTP.
     pub https_only: Vec<SocketAddr>,
     /// Certificates that an administrator provides for https.
     pub client_tls: Option<ClientTls>,
@@ -29,13 +29,13 @@ pub struct Settings {
     pub listen_peer: Vec<PeerUrl>,
     pub advertise_client_urls: Vec<String>,
     pub advertise_peer_urls: Vec<String>,
-    /// The names and peer URLs of all founding members, this one included; or of the existing members, to join them.
+    /// The names and peer URLs of the founding members, including this one. When joining, the existing members.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
     /// A board without data joins an existing cluster, rather than found a new one.
     pub joins_existing: bool,
     /// The URL by which a board without data joins.
     pub discovery: Option<JoinUrl>,
-    /// The member whose place it takes then.
+    /// The name of the member that this board replaces when it joins.
     pub replaces: Option<String>,
     /// How other boards reach this one once they are invited.
     pub reach: Option<Reach>,
@@ -45,7 +45,7 @@ pub struct Settings {
     pub is_autopilot_from_the_first: bool,
     /// Make a cluster of this member alone from the surviving data.
     pub force_new_cluster: bool,
-    /// Where `force_new_cluster` is switched on, if that is the config file or a variable.
+    /// The config file line or environment variable that sets `force_new_cluster`. `None` if a flag or nothing does.
     pub force_source: Option<String>,
     /// For https peer URLs.
     pub peer_tls: Option<TlsFiles>,
@@ -66,7 +66,7 @@ pub struct Settings {
     /// Allowed host names on loopback besides our own; `*`: all.
     pub host_whitelist: Vec<String>,
     pub watch_progress_interval: Duration,
-    /// Clients on other boards may make discovery tokens.
+    /// If true, clients on other boards may create discovery tokens.
     pub discovery_public: bool,
     /// Only discovery is served.
     pub discovery_alone: bool,
@@ -76,7 +76,7 @@ pub struct Settings {
     /// The profile's name.
     pub board: Option<String>,
     pub budget: Budget,
-    /// What can be written to a new card before it is worn out. `None`: not known.
+    /// How much can be written to a new SD card before it wears out. `None` if unknown.
     pub card_endurance_bytes: Option<u64>,
     pub services: services::Settings,
     pub on_alert: Option<crate::programs::Program>,
@@ -85,7 +85,7 @@ pub struct Settings {
     pub devices: Option<crate::devices::Settings>,
     #[cfg(feature = "gpio")]
     pub pigpio: crate::pigpio::Settings,
-    /// Where the devices of all boards are published.
+    /// The MQTT broker to which the devices of all boards are published.
     #[cfg(feature = "gpio")]
     pub mqtt: Option<crate::mqtt::Broker>,
     /// Logged once logging has started.
@@ -93,22 +93,22 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The port for https on addresses that `listen_client` does not name.
+    /// The port for HTTPS on addresses that are not in `listen_client`.
     pub fn https_port(&self) -> u16 {
         self.listen_client.first().map_or(2379, SocketAddr::port)
     }
 }
 
-/// The files for https.
+/// The certificate and key files for serving clients over HTTPS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientTls {
     pub cert: PathBuf,
     pub key: PathBuf,
-    /// Clients with a certificate of this CA need no other credential.
+    /// Clients with a certificate signed by this CA need no other credential.
     pub trusted_ca: Option<PathBuf>,
 }
 
-/// The limits for this kind of board.
+/// The resource limits for this kind of board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
     /// `store::Options::pending_bytes_max`.

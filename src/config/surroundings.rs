@@ -1,4 +1,5 @@
-//! The machine as settings see it. Read once; tests describe another one.
+//! The facts about the machine that settings depend on: environment variables, host name, hardware and free disk space.
+//! They are read once, so tests can substitute their own.
 
 use std::{
     collections::BTreeMap,
@@ -43,7 +44,7 @@ impl Surroundings {
         })
     }
 
-    /// A path as a setting names it: `~/` is the home directory, and a relative one begins with the current directory.
+    /// Resolves a path from a setting. `~/` is the home directory, and relative paths start at the current directory.
     pub(super) fn path(&self, text: &str) -> Result<PathBuf, String> {
         let home = self.environment.get("HOME").map(Path::new);
         Ok(self.directory.join(input::path(text, home)?))
@@ -54,7 +55,7 @@ fn environment() -> Result<BTreeMap<String, String>, String> {
     let mut found = BTreeMap::new();
     for (name, value) in env::vars_os() {
         let Ok(name) = name.into_string() else { continue };
-        // They are not read, so their values do not matter.
+        // `ETCD_` variables only cause a warning, so their values are not needed.
         if name.starts_with("ETCD_") {
             found.insert(name, String::new());
         } else if name.to_ascii_uppercase().starts_with("SOLDER_")
@@ -70,7 +71,7 @@ fn environment() -> Result<BTreeMap<String, String>, String> {
     Ok(found)
 }
 
-/// The kernel ends the text with a zero byte.
+/// Reads the device tree model. The kernel terminates the text with a NUL byte.
 fn model(path: &Path) -> Option<String> {
     let bytes = fs::read(path).ok()?;
     let text = String::from_utf8_lossy(&bytes);

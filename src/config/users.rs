@@ -1,4 +1,4 @@
-//! How users log in.
+//! Parses the authentication settings: the bcrypt cost, and the type and lifetime of login tokens.
 //!
 //! ```text
 //!   --auth-token simple
@@ -16,7 +16,7 @@ use crate::{
     tls::{public_key, signing_key},
 };
 
-/// A longer one is no protection against a token that got lost.
+/// The longest token lifetime. A longer one would give no protection against a leaked token.
 const TTL_S_MAX: i64 = 30 * 86_400;
 
 /// etcd's default for `ttl=`.

@@ -1,4 +1,5 @@
-//! Settings as written: for each key the text that counts, and its source.
+//! Merges flags, environment variables, the config file and the board profile. The result is one unparsed value per
+//! key, with its source.
 
 use std::{collections::BTreeMap, fs, io::ErrorKind, path::PathBuf};
 
@@ -27,7 +28,7 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// The beginning of an error message.
+    /// Formats the source as the prefix of an error message.
     pub(super) fn place(&self, key: &str) -> String {
         match self {
             Source::Default => format!("default of --{key}"),
@@ -41,7 +42,7 @@ impl Source {
 
 #[derive(Clone, Debug)]
 pub(super) struct Value {
-    /// Without surrounding blanks and quotation marks.
+    /// The value without surrounding whitespace and quotation marks.
     pub(super) text: String,
     pub(super) as_written: String,
     pub(super) source: Source,
@@ -53,6 +54,7 @@ impl Value {
     }
 }
 
+/// The raw settings from all sources, merged by precedence but not yet parsed.
 #[derive(Debug, Default)]
 pub(super) struct Written {
     /// Only keys that were set.
@@ -65,7 +67,7 @@ pub(super) struct Written {
 }
 
 impl Written {
-    /// Reads all sources from the lowest to the highest; each overrides those before it.
+    /// Reads and merges all sources. A source with higher precedence overrides the lower ones.
     pub(super) fn gather(flags: &Flags, surroundings: &Surroundings) -> Result<Written, String> {
         let given = Written::given(flags, surroundings);
         let warnings = [misspelt(surroundings), of_etcd(surroundings)].concat();
@@ -78,7 +80,7 @@ impl Written {
         Ok(written)
     }
 
-    /// Values for this run: from variables, overridden by flags.
+    /// Returns the values from environment variables and flags. Flags take precedence.
     pub(super) fn given(flags: &Flags, surroundings: &Surroundings) -> BTreeMap<&'static str, Value> {
         let mut given = BTreeMap::new();
         for key in KEYS {
@@ -177,7 +179,7 @@ fn config_file(
     Ok(directory.map(|first| PathBuf::from(first).join("solder.toml")).filter(|path| path.exists()))
 }
 
-/// Finds variables that are probably misspelt. Other programs may use such names, so it is only a warning.
+/// Warns about `SOLDER_` variables that look misspelled. This is not an error, because other programs may use them.
 fn misspelt(surroundings: &Surroundings) -> Vec<String> {
     let known: Vec<String> = KEYS.iter().flat_map(Key::names).map(Key::variable).collect();
     let bare = || known.iter().filter_map(|name| name.strip_prefix("SOLDER_"));
@@ -189,7 +191,7 @@ fn misspelt(surroundings: &Surroundings) -> Vec<String> {
     near.map(|(name, best)| format!("{name} is unknown: did you mean SOLDER_{best}?")).collect()
 }
 
-/// Variables by which etcd is configured, under the names that it gives them.
+/// Warns about `ETCD_` variables, which Solder ignores, and names the `SOLDER_` equivalent of each.
 fn of_etcd(surroundings: &Surroundings) -> Vec<String> {
     let known: Vec<String> = KEYS.iter().flat_map(Key::names).map(Key::variable).collect();
     let own = |name: &String| Some(format!("SOLDER_{}", name.strip_prefix("ETCD_")?));

@@ -1,4 +1,4 @@
-//! etcd's settings file is YAML. Its few forms that TOML does not have are read as they are meant.
+//! Accepts etcd's YAML config file by rewriting the few constructs in it that TOML lacks.
 //!
 //! ```yaml
 //! name: kitchen                  # `file` reads this
@@ -12,10 +12,10 @@ use std::borrow::Cow;
 
 use crate::input;
 
-/// The sections of that file, and what their keys begin with as flags.
+/// The nested sections of etcd's file, each with the prefix that turns its keys into flag names.
 const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-transport-security", "peer-")];
 
-/// The lines with all keys at the top, and without those that have no value.
+/// Returns the file's lines with nested keys moved to the top level. Keys without a value become empty lines.
 pub(super) fn plain(file: &str) -> Vec<Cow<'_, str>> {
     let mut section = None;
     let mut lines = file.lines();
@@ -36,7 +36,7 @@ pub(super) fn plain(file: &str) -> Vec<Cow<'_, str>> {
         if let Some((key, first)) = line.split_once(": [") {
             let last = plain.len() - 1;
             let mut items = first.to_owned();
-            // The lines of the list stay as empty ones, so that errors name the right lines.
+            // Replace the list's continuation lines with empty lines, to keep line numbers in errors correct.
             while !items.contains(']')
                 && let Some(more) = lines.next()
             {
@@ -51,7 +51,7 @@ pub(super) fn plain(file: &str) -> Vec<Cow<'_, str>> {
     plain
 }
 
-/// The key of a line that has nothing else: `data-dir:`
+/// Returns the key if the line has a key but no value, such as `data-dir:`.
 fn line_of_key(line: &str) -> Option<&str> {
     let (key, rest) = line.trim_start().split_once(':')?;
     let is_key = key.starts_with(|first: char| first.is_ascii_lowercase())

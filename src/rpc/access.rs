@@ -1,4 +1,4 @@
-//! Solder's own: accesses, by which other machines use the store.
+//! Messages for access tokens, with which other machines use the store. These calls are a Solder extension.
 
 use super::ResponseHeader;
 use crate::types::Bytes;
@@ -14,25 +14,25 @@ message! {
     pub struct AccessNewRequest {
         name: String = 1,
         read_only: bool = 2,
-        /// Only keys that begin with this. Empty: all.
+        /// Limits the token to keys with this prefix. Empty allows all keys.
         prefix: Bytes = 3,
-        /// Seconds; 0: it does not expire.
+        /// The lifetime in seconds. 0 means that the token never expires.
         ttl: i64 = 4 "TTL",
     }
 
     pub struct AccessNewResponse {
         header: Option<ResponseHeader> = 1,
-        /// For `solder login`. It holds the secret.
+        /// The URL for `solder login`. It contains the secret.
         url: String = 2,
-        /// The lifetime as granted; 0: it does not expire.
+        /// The granted lifetime in seconds. 0 means that the token never expires.
         ttl: i64 = 3 "TTL",
-        /// Opens the page in a browser. It holds a code that can be used once.
+        /// A URL that opens the web UI. It contains a one-time code.
         page: String = 4,
     }
 
     pub struct AccessListRequest {}
 
-    /// An access that is still valid. The secret is only returned when the access is made.
+    /// An access token that is still valid. Its secret is returned only when the token is created.
     pub struct AccessStatus {
         name: String = 1,
         read_only: bool = 2,
@@ -54,8 +54,8 @@ message! {
         header: Option<ResponseHeader> = 1,
     }
 
-    /// `AccessRevokeRequest` as the route takes it today. A type of its own, because programs name all fields of the older one. The same
-    /// holds for the response.
+    /// The current form of `AccessRevokeRequest`. It is a separate type, because adding a field would break programs
+    /// that name every field of the old type. `AccessEndResponse` exists for the same reason.
     pub struct AccessEndRequest {
         name: String = 1,
         /// Remove the wires that the response lists.
@@ -64,8 +64,8 @@ message! {
 
     pub struct AccessEndResponse {
         header: Option<ResponseHeader> = 1,
-        /// Wires to outputs that the access could command, whichever client has made them. They go on working, unless the request has
-        /// removed them.
+        /// The wires to outputs that the token could control, regardless of which client created them. They keep
+        /// working unless the request set `wires`.
         wires: Vec<WireEnds> = 2,
         /// Boards that are offline or out of date. They accept the token until they catch up.
         unaware: Vec<String> = 3,
@@ -82,7 +82,7 @@ message! {
 
     pub struct AccessOwnResponse {
         header: Option<ResponseHeader> = 1,
-        /// As `AccessNewResponse::url`. Empty: the other boards do not serve clients by https.
+        /// A login URL like `AccessNewResponse::url`. Empty if the other boards do not serve clients over HTTPS.
         url: String = 2,
     }
 }

@@ -1,4 +1,4 @@
-//! Authentication: users, roles and logins.
+//! Messages for authentication: users, roles and logins.
 
 use super::{PermissionType, ResponseHeader};
 use crate::types::Bytes;

@@ -1,4 +1,4 @@
-//! Bytes as base64.
+//! Encodes and decodes `bytes` fields, which are base64 strings in JSON.
 
 use ::base64::{
     Engine,
@@ -26,8 +26,8 @@ static URL_BARE: GeneralPurpose = engine(&URL_SAFE, DecodePaddingMode::RequireNo
 impl Scalar for Bytes {
     const KIND: &'static str = "bytes";
 
-    /// As in protobuf-go: url-safe if `-` or `_` occurs, without padding if the length is not a multiple of four. Like Go's
-    /// decoder, it skips line ends.
+    /// Decodes as protobuf-go does. It uses the URL-safe alphabet if `-` or `_` occurs, and expects no padding if the
+    /// length is not a multiple of four. Like Go's decoder, it skips newlines.
     fn from_text(text: &str) -> Option<Bytes> {
         let bytes = text.as_bytes();
         let url = bytes.iter().any(|byte| matches!(byte, b'-' | b'_'));
@@ -54,7 +54,7 @@ impl Scalar for Bytes {
     }
 }
 
-/// Short texts, which are the most common, need no allocation except for the result.
+/// Decodes short strings, the common case, on the stack so that only the result is allocated.
 fn decode(engine: &GeneralPurpose, text: &[u8]) -> Option<Bytes> {
     let mut short = [0; 384];
     if text.len() <= 512 {
@@ -66,7 +66,7 @@ fn decode(engine: &GeneralPurpose, text: &[u8]) -> Option<Bytes> {
 
 scalar_value!(Bytes, |bytes| bytes.is_empty(), |bytes, out, F| base64(out, bytes));
 
-/// As a string of base64, with its quotes.
+/// Appends `bytes` as a quoted base64 string.
 pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
     let len = ::base64::encoded_len(bytes.len(), true).expect("what is in memory has a length in base64");
     out.push(b'"');
@@ -76,10 +76,10 @@ pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
 }
 
-/// The bytes of a large value in one piece of base64. A multiple of three, so that only the last piece is padded.
+/// The input bytes per chunk in `base64_pieces`. It is a multiple of three, so that only the last chunk is padded.
 const PIECE_BYTES: usize = 48 << 10;
 
-/// A long string of base64 in pieces, without its quotes.
+/// Encodes a large value as base64 in chunks, without quotes.
 pub fn base64_pieces(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     bytes.chunks(PIECE_BYTES).map(|piece| PADDED.encode(piece).into_bytes())
 }

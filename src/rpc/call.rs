@@ -1,4 +1,4 @@
-//! What clients and servers must know of a call alike: where it is found, and which response belongs to a request.
+//! Describes each API call for both client and server: its HTTP path, its gRPC name, and its response type.
 
 use super::{Message, Value};
 
@@ -14,12 +14,12 @@ pub trait StreamCall: Message + Value {
     const TARGET: Target;
 }
 
-/// Where a call is found.
+/// The route and kind of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The path of its JSON form. Empty: it has none.
+    /// The HTTP path in the JSON API. Empty if the call is gRPC only.
     pub path: &'static str,
-    /// The names in etcd's protocol, such as `etcdserverpb.KV` and `Range`.
+    /// The gRPC service, such as `etcdserverpb.KV`. `method` is a name within it, such as `Range`.
     pub service: &'static str,
     pub method: &'static str,
     pub kind: Kind,
@@ -27,9 +27,9 @@ pub struct Target {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It can be asked again without harm.
+    /// The call is safe to retry.
     Read,
-    /// Without a response, the request may still have taken effect.
+    /// The call may have taken effect even if no response arrives.
     Write,
     /// One request, many responses.
     ServerStream,
@@ -37,7 +37,7 @@ pub enum Kind {
     BidiStream,
 }
 
-/// The services of etcd. Calls that only Solder has are in the one that suits them.
+/// The names of etcd's gRPC services. Solder's extensions are added to the service that fits best.
 pub mod service {
     pub const KV: &str = "etcdserverpb.KV";
     pub const WATCH: &str = "etcdserverpb.Watch";

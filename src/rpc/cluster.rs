@@ -25,14 +25,15 @@ message! {
         is_learner: bool = 5 "isLearner",
     }
 
-    /// `Member`, as `/v3/cluster/member/list` has it today. A type of its own, because programs name all fields of the older one.
+    /// The current form of `Member` in `/v3/cluster/member/list`. It is a separate type, because adding a field would
+    /// break programs that name every field of `Member`.
     pub struct KnownMember {
         id: u64 = 1 "ID",
         name: String = 2,
         peer_urls: Vec<String> = 3 "peerURLs",
         client_urls: Vec<String> = 4 "clientURLs",
         is_learner: bool = 5 "isLearner",
-        /// SHA-256 of the public key with which the board serves clients by https, in hexadecimal. Empty: it is not known.
+        /// The SHA-256 of the board's public key for HTTPS clients, in hexadecimal. Empty if unknown.
         https_key: String = 1001 "httpsKey",
     }
 
@@ -61,21 +62,21 @@ message! {
         members: Vec<Member> = 2,
     }
 
-    /// `MemberRemoveRequest`, as the route takes it today: see `KnownMember`.
+    /// The current form of `MemberRemoveRequest`. It is a separate type for the same reason as `KnownMember`.
     pub struct MemberEndRequest {
         id: u64 = 1 "ID",
-        /// Its card is in other hands: the invitations end, too. The member may have been removed before.
+        /// Set if the board's SD card was stolen. Also revokes all invitations. The member may already be removed.
         stolen: bool = 1001,
     }
 
     pub struct MemberEndResponse {
         header: Option<ResponseHeader> = 1,
         members: Vec<Member> = 2,
-        /// The invitations by which the removed board could join again. They have ended if it was stolen.
+        /// The invitations with which the removed board could join again. If `stolen` was set, they are now revoked.
         invitations: Vec<String> = 1001,
-        /// `stolen` was heeded. Older builds ignore it.
+        /// True if the server acted on `stolen`. Older versions ignore that field.
         is_shut_out: bool = 1002 "isShutOut",
-        /// The accesses whose clients know the boards by a CA that is replaced.
+        /// The access tokens whose clients trust the CA that is being replaced.
         accesses: Vec<String> = 1003,
     }
 
@@ -107,10 +108,10 @@ message! {
         members: Vec<Member> = 2,
     }
 
-    /// The member that is asked replaces its own key. Solder's own.
+    /// Makes the member that receives the request replace its own key. Solder extension.
     pub struct MemberRenewKeyRequest {}
 
-    /// Has any member renew its key. The response is that of `MemberRenewKeyRequest`.
+    /// Makes the member with this ID replace its key. The response is a `MemberRenewKeyResponse`.
     pub struct MemberRenewKeyOfRequest {
         id: u64 = 1 "ID",
     }
@@ -121,18 +122,18 @@ message! {
         key: String = 2,
     }
 
-    /// The cluster's settings. Solder's own: in etcd each member has its own settings.
+    /// Reads the cluster-wide settings. Solder extension: in etcd, each member has its own settings.
     pub struct ClusterSettingsRequest {}
 
-    /// The first two are in milliseconds, `replace_after` in seconds; 0 leaves a setting as it is. Negative `voters`: the
-    /// operators choose the voters.
+    /// Changes the cluster-wide settings. 0 leaves a setting unchanged. `heartbeat_interval` and `election_timeout` are
+    /// in milliseconds, and `replace_after` is in seconds. A negative `voters` lets operators choose the voters.
     pub struct ClusterSetRequest {
         heartbeat_interval: u32 = 1 "heartbeatInterval",
         election_timeout: u32 = 2 "electionTimeout",
         voters: i32 = 3,
         replace_after: u32 = 4 "replaceAfter",
         max_learners: u32 = 5 "maxLearners",
-        /// The number of boards with which a cluster is founded that still waits for more.
+        /// For a new cluster that is still waiting for boards: the number of boards to form it with.
         size: u32 = 6,
     }
 
@@ -140,42 +141,42 @@ message! {
         header: Option<ResponseHeader> = 1,
         heartbeat_interval: u32 = 2 "heartbeatInterval",
         election_timeout: u32 = 3 "electionTimeout",
-        /// The cluster chooses at most this many voters by itself. 0: the operators choose them; then `replace_after` has no
-        /// effect.
+        /// The most voters that the cluster chooses automatically. If 0, operators choose the voters and
+        /// `replace_after` has no effect.
         voters: u32 = 4,
         /// In seconds.
         replace_after: u32 = 5 "replaceAfter",
-        /// 0: each member's own setting.
+        /// If 0, each member uses its own setting.
         max_learners: u32 = 6 "maxLearners",
     }
 
-    /// Why members have their roles, where the cluster chooses its voters. Solder's own.
+    /// Asks why each member has its role, in a cluster that chooses its voters automatically. Solder extension.
     pub struct ClusterRolesRequest {}
 
     pub struct ClusterRolesResponse {
         header: Option<ResponseHeader> = 1,
         /// Empty: the operators choose the voters.
         roles: Vec<MemberRole> = 2,
-        /// Members that do not run, or have no connection to the others.
+        /// Members that are down or cannot reach the others.
         unreached: Vec<UnreachedMember> = 3,
     }
 
-    /// How far behind the members are. Solder's own.
+    /// Asks for the replication lag of each member. Solder extension.
     pub struct ClusterPositionsRequest {}
 
     pub struct ClusterPositionsResponse {
         header: Option<ResponseHeader> = 1,
-        /// All but the leader. Empty without one, or if its build is older.
+        /// Every member except the leader. Empty if there is no leader, or if the leader runs an older version.
         positions: Vec<MemberPosition> = 2,
     }
 
     pub struct MemberPosition {
         id: u64 = 1 "ID",
-        /// The member that sends it entries.
+        /// The member that sends entries to this member.
         source: u64 = 2,
-        /// Committed entries that it lacks. -1: it has not told this leader.
+        /// The number of committed entries that this member lacks. -1 if it has not reported to the current leader.
         behind: i64 = 3,
-        /// That was so this many seconds ago.
+        /// The age of this information in seconds.
         age: u64 = 4,
     }
 
@@ -185,9 +186,9 @@ message! {
 
     pub struct MemberRole {
         id: u64 = 1 "ID",
-        /// Since when it has its role: Unix seconds, 0 if that is unknown.
+        /// When the member got its role, in Unix seconds. 0 if unknown.
         since: u64 = 2,
-        /// A sentence for operators.
+        /// The reason for the role, as a sentence for operators.
         why: String = 3,
     }
 }

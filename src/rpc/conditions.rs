@@ -14,7 +14,7 @@ calls! {
 }
 
 message! {
-    /// Asks a member for the conditions that it knows of by itself. It responds immediately, with or without a leader.
+    /// Asks a member for the conditions that it knows of locally. It responds immediately, with or without a leader.
     pub struct ConditionsRequest {}
 
     #[non_exhaustive]
@@ -144,7 +144,7 @@ impl Condition {
         Condition { subject: name, member: id.to_string(), ..self }
     }
 
-    /// For version 0.2.0 and older, which report only sentences.
+    /// Converts a status note to a condition. Version 0.2.0 and older report only such sentences.
     pub(crate) fn from_note(note: &str) -> Condition {
         let known = [
             (notes::NO_LEADER, NO_LEADER),

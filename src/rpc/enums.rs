@@ -1,11 +1,11 @@
-//! Enums: written by name, read by name or number.
+//! The enums of the API. In JSON they are written as names, and read as names or numbers.
 
 use super::{
     proto::{Malformed, Wire},
     scalar::{self, Number, Scalar, scalar_value},
 };
 
-/// Unknown numbers are kept: the reader of the message decides what they mean.
+/// Declares API enums. An unknown number is kept as `Unknown`, and the receiver of the message decides what it means.
 macro_rules! enumeration {
     ($(
         $(#[$doc:meta])*

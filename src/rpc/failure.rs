@@ -8,8 +8,8 @@ use super::{
 };
 
 message! {
-    /// The body of a refused call. The current gateway of etcd has `code` and `message`; the one before it also had `error`,
-    /// and some clients still read it.
+    /// The body of an error response. etcd's current gateway sends `code` and `message`. Its previous gateway also sent
+    /// `error`, which some clients still read.
     pub struct Failure {
         error: String = 1,
         /// The gRPC code.
@@ -22,7 +22,7 @@ message! {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamMessage<M> {
     pub result: Option<M>,
-    /// In the last line: the stream has failed.
+    /// Set in the last line if the stream failed.
     pub error: Option<Failure>,
 }
 

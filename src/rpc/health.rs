@@ -1,4 +1,4 @@
-//! gRPC's own health service, `grpc.health.v1`. It has no JSON form in etcd.
+//! Messages of the standard gRPC health service, `grpc.health.v1`. It has no JSON form in etcd.
 
 use super::ServingStatus;
 

@@ -1,4 +1,4 @@
-//! Invitations: Solder's own. etcd has no such calls.
+//! Messages for invitations, with which boards join a cluster. These calls are a Solder extension.
 
 use super::ResponseHeader;
 
@@ -10,11 +10,11 @@ calls! {
 
 message! {
     pub struct InviteRequest {
-        /// Seconds; 0: it does not expire.
+        /// The lifetime in seconds. 0 means that the invitation never expires.
         ttl: i64 = 1 "TTL",
         /// The number of boards that it admits; 0: any number.
         uses: u32 = 2,
-        /// Boards that join by it hold the data and never vote.
+        /// If true, boards that join with this invitation hold the data but never vote.
         replica: bool = 3,
     }
 
@@ -24,13 +24,13 @@ message! {
         id: String = 3,
         /// The granted lifetime in seconds.
         ttl: i64 = 4 "TTL",
-        /// The same URL for boards in the same network, which find this member by mDNS; empty: it does not use mDNS.
+        /// A variant of `url` for boards on the local network, which find this member by mDNS. Empty if mDNS is off.
         near_url: String = 5 "nearURL",
     }
 
     pub struct InviteListRequest {}
 
-    /// An invitation that is still valid. The secret is only returned when the invitation is made.
+    /// An invitation that is still valid. Its secret is returned only when the invitation is created.
     pub struct InviteStatus {
         id: String = 1,
         replica: bool = 2,

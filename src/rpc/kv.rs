@@ -1,4 +1,4 @@
-//! Keys: ranges, puts, deletes, transactions, compaction.
+//! Messages of the KV service: ranges, puts, deletes, transactions and compaction.
 
 use std::iter::once;
 
@@ -33,7 +33,7 @@ message! {
     }
 }
 
-/// A `KeyValue` that borrows its bytes, for writing only. Both forms are those of `KeyValue`.
+/// A `KeyValue` that borrows its bytes, for encoding only. Its JSON and protobuf forms match those of `KeyValue`.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyValueAt<'a> {
     pub key: &'a [u8],
@@ -74,7 +74,7 @@ impl<'a> KeyValueAt<'a> {
         out.given(6, self.lease as u64);
     }
 
-    /// The length of what is written.
+    /// The number of bytes that `write` produces.
     pub fn written_bytes(&self) -> usize {
         let mut others = Vec::new();
         KeyValueAt { value: b"", ..*self }.write(&mut others);
@@ -84,7 +84,7 @@ impl<'a> KeyValueAt<'a> {
         }
     }
 
-    /// The same in pieces, for a value that is too large to be in memory a second time as a whole. It must not be empty.
+    /// Like `write`, but yields the JSON in chunks, to avoid a full copy of a large value. The value must not be empty.
     pub fn pieces(self) -> impl Iterator<Item = Vec<u8>> + 'a {
         let (mut before, mut after) = (Vec::new(), vec![b'"']);
         self.write_before_value(&mut before);

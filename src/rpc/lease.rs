@@ -1,4 +1,4 @@
-//! Leases.
+//! Messages of the Lease service.
 
 use super::ResponseHeader;
 use crate::types::Bytes;

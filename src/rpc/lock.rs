@@ -1,4 +1,4 @@
-//! Locks and elections: `v3lockpb` and `v3electionpb`.
+//! Messages for locks and elections: `v3lockpb` and `v3electionpb`.
 
 use super::{KeyValue, ResponseHeader};
 use crate::types::Bytes;
@@ -46,7 +46,7 @@ message! {
         leader: Option<LeaderKey> = 2,
     }
 
-    /// What a leader shows to change its value, or to resign.
+    /// Proof of leadership, which a leader sends to change its value or to resign.
     pub struct LeaderKey {
         name: Bytes = 1,
         key: Bytes = 2,

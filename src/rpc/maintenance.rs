@@ -1,4 +1,4 @@
-//! Maintenance: status, alarms, defragmentation, hashes, snapshots.
+//! Messages of the Maintenance service: status, alarms, defragmentation, hashes and snapshots.
 
 use super::{AlarmAction, AlarmType, Condition, DowngradeAction, ResponseHeader, conditions::FORMING};
 use crate::types::Bytes;
@@ -47,15 +47,15 @@ message! {
         errors: Vec<String> = 8,
         db_size_in_use: i64 = 9 "dbSizeInUse",
         is_learner: bool = 10 "isLearner",
-        /// Solder's own: the member's conditions as sentences, for older versions and existing programs.
+        /// The member's conditions as sentences, for older versions and existing programs. Solder extension.
         notes: Vec<String> = 1001,
-        /// Solder's own: what the board writes to its card. Absent until the board has run for long enough to tell.
+        /// How much the board writes to its SD card. Absent until it has run long enough to measure. Solder extension.
         wear: Option<Wear> = 1002,
     }
 
     pub struct Wear {
         bytes_per_day: i64 = 1 "bytesPerDay",
-        /// The same as a sentence, with what it means for the card.
+        /// The write rate as a sentence, with its effect on the SD card's lifetime.
         text: String = 2,
     }
 }
@@ -98,7 +98,8 @@ message! {
 
     pub struct SnapshotRequest {}
 
-    /// The same with the cluster's invitations, if `authority` is a valid proof made by `AuthorityCopy::proof`. Solder's own.
+    /// Like `SnapshotRequest`, but the snapshot includes the cluster's invitations if `authority` is a valid proof from
+    /// `AuthorityCopy::proof`. Solder extension.
     pub struct FullSnapshotRequest {
         authority: Bytes = 1001,
     }

@@ -1,4 +1,5 @@
-//! Turns structs into messages: fields with names and numbers, each of a type that has a JSON form and a protobuf form.
+//! The traits and macros that encode and decode API messages. The `message!` macro takes a struct with numbered fields,
+//! and generates its JSON and protobuf codecs.
 
 use std::{borrow::Cow, cell::Cell, fmt, marker::PhantomData};
 
@@ -14,7 +15,7 @@ use super::{
 
 /// An object with named fields.
 pub trait Message: Default {
-    /// Reads the value of the field `name`. False: there is no such field, and nothing was read.
+    /// Reads the JSON value of the field `name`. Returns false, without reading, if there is no such field.
     fn read_member<'de, A: MapAccess<'de>>(
         &mut self,
         name: &str,
@@ -22,7 +23,7 @@ pub trait Message: Default {
         map: &mut A,
     ) -> Result<bool, A::Error>;
 
-    /// Writes the fields that are not zero, without braces.
+    /// Writes the non-zero fields as JSON, without braces.
     fn put_members<F: Form>(&self, out: &mut Vec<u8>);
 
     /// Reads the field with this number from its protobuf form. False: there is no such field.
@@ -34,22 +35,22 @@ pub trait Message: Default {
     fn put_fields(&self, _out: &mut Writer) {}
 }
 
-/// How JSON has what it has no type for.
+/// A JSON output style: how to write strings, and the types that JSON lacks.
 pub trait Form {
-    /// A whole number of 64 bits.
+    /// Writes a 64-bit integer.
     fn wide(out: &mut Vec<u8>, negative: bool, magnitude: u64);
 
-    /// A value of an enum. `None`: it has no name.
+    /// Writes an enum value. `name` is `None` for an unknown value.
     fn named(out: &mut Vec<u8>, name: Option<&str>, number: i32);
 
     fn text(out: &mut Vec<u8>, text: &str);
 }
 
-/// As etcd's gateway has it.
+/// The JSON style of etcd's gRPC gateway.
 pub(crate) struct Gateway;
 
 impl Form for Gateway {
-    /// As a string, because a JavaScript number holds only 53 bits.
+    /// Writes the integer as a string, because a JavaScript number holds only 53 bits.
     fn wide(out: &mut Vec<u8>, negative: bool, magnitude: u64) {
         out.push(b'"');
         write::integer(out, negative, magnitude);
@@ -70,10 +71,10 @@ impl Form for Gateway {
 
 /// A type that can be the value of a field.
 pub trait Value: Sized {
-    /// `None`: it is null.
+    /// Reads the value from JSON. Returns `None` for null.
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error>;
 
-    /// Does it mean the same as an absent field?
+    /// Returns true for the default value, which is equivalent to an absent field.
     fn is_absent(&self) -> bool;
 
     fn put<F: Form>(&self, out: &mut Vec<u8>);
@@ -82,19 +83,19 @@ pub trait Value: Sized {
         self.put::<Gateway>(out);
     }
 
-    /// In the protobuf form, a list of such values may be one field.
+    /// True if the protobuf form is a varint, so that a list of such values can be packed into one field.
     const IS_NUMBER: bool = false;
 
-    /// Reads the value from its protobuf form. Of several, the last one counts; those of a list are added to it.
+    /// Merges a protobuf field into this value. If a field repeats, a scalar keeps the last value and a list appends.
     fn merge(&mut self, _wire: Wire<'_>) -> Result<(), Malformed> {
         Err(Malformed::WrongType)
     }
 
-    /// Writes the value in its protobuf form, also if it is zero.
+    /// Writes the value in its protobuf form, even if it is zero.
     fn put_wire(&self, _number: u32, _out: &mut Writer) {}
 }
 
-/// One field of a struct, or several that exclude each other.
+/// One field of a message, or a oneof that stands for several fields.
 pub(crate) trait Field {
     fn read_named<'de, A: MapAccess<'de>>(
         &mut self,
@@ -107,14 +108,14 @@ pub(crate) trait Field {
     /// `key` is the name with quotes and colon.
     fn put_named<F: Form>(&self, key: &str, out: &mut Vec<u8>);
 
-    /// `own`: the number of this field.
+    /// Merges `wire` if `number` identifies this field, whose number is `own`. Returns true if it does.
     fn merge_numbered(&mut self, own: u32, number: u32, wire: Wire<'_>) -> Result<bool, Malformed>;
 
     fn put_numbered(&self, own: u32, out: &mut Writer);
 }
 
-/// The fields of one object that were already read. Fields are asked in the same order for every name, so each has its bit by
-/// counting.
+/// Tracks which fields of a JSON object have been read, to detect duplicates. Each name is compared with the fields in
+/// the same order, so a field's position in that order selects its bit.
 #[derive(Default)]
 pub struct Seen {
     given: u64,
@@ -122,14 +123,14 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Is `name` the field with the name `proto` in the proto file, in either spelling?
+    /// Returns true if `name` matches the proto field name `proto`, either exactly or in lowerCamelCase.
     pub(super) fn is(&mut self, name: &str, proto: &str) -> bool {
         self.asked += 1;
         assert!(self.asked < u64::BITS, "a message with more fields than bits: {proto}");
         same_name(name, proto)
     }
 
-    /// Marks the field that `is` was last asked about as read.
+    /// Marks the field from the last call to `is` as read. Fails if it was already read.
     pub(super) fn take<E: Error>(&mut self, name: &str) -> Result<(), E> {
         let bit = 1 << self.asked;
         if self.given & bit != 0 {
@@ -140,7 +141,7 @@ impl Seen {
     }
 }
 
-/// `range_end` is also called `rangeEnd`.
+/// Matches a proto field name in either spelling, such as `range_end` or `rangeEnd`.
 fn same_name(name: &str, proto: &str) -> bool {
     name == proto || name.len() < proto.len() && name.bytes().eq(lower_camel_case(proto))
 }
@@ -213,7 +214,7 @@ impl<'de, T: Value> DeserializeSeed<'de> for Slot<T> {
     }
 }
 
-/// A message that may be missing. If it is there, it is written even if it is empty.
+/// An optional nested message. `Some` is always written, even if the message is empty.
 impl<M: Message + Value> Value for Option<M> {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
         Ok(M::read(deserializer)?.map(Some))
@@ -410,8 +411,9 @@ macro_rules! proto {
     };
 }
 
-/// Structs that are messages. Each field has its number, and perhaps the proto name that Rust would not like: `= 1 "ID"`. Fields that
-/// Solder has added to etcd's messages have numbers from 1001 on. The parts of a oneof have numbers of their own, so it has 0.
+/// Declares message structs. Each field has its protobuf number, followed by its proto name if that differs from the
+/// Rust name: `= 1 "ID"`. Fields that Solder adds to etcd's messages are numbered from 1001. A oneof field has the
+/// number 0, because its variants have their own numbers.
 macro_rules! message {
     ($(
         $(#[$doc:meta])*
@@ -419,7 +421,7 @@ macro_rules! message {
     )*) => {$(
         $(#[$doc])*
         #[derive(Clone, Debug, Default, PartialEq)]
-        // A call can have messages that only its own file knows.
+        // Some messages are declared in a private module and used only there.
         #[allow(unreachable_pub)]
         pub struct $Name { $($(#[$about])* pub $field: $Type,)* }
 
@@ -462,8 +464,8 @@ macro_rules! message {
     )*};
 }
 
-/// Fields that exclude each other, as an enum. They are fields of the surrounding object: of a message that has no others
-/// (`message`), or of one that has the enum among its fields (`part`).
+/// Declares a protobuf oneof as an enum. Its variants are encoded as fields of the enclosing message. Use `message` if
+/// the oneof is the whole message, and `part` if it is one field among others.
 macro_rules! oneof {
     (
         $(#[$doc:meta])*

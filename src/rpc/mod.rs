@@ -14,15 +14,14 @@
 //! | zero or empty values | not written, except for a member of a oneof | as if absent; so is `null` |
 //!
 //! Fields are written in the order of the proto file. Unknown fields are skipped; a field that is given twice is refused.
-//! Nothing that is read here recurses deeper than serde_json's limit of 128.
+//! Decoding never recurses deeper than serde_json's limit of 128 levels.
 //!
-//! Each file begins with its calls (`call`): where they are found, and the request and response of each.
+//! Each file of messages starts by declaring its calls, with their routes and their request and response types (see
+//! `call`). `proto` implements the protobuf form, for gRPC.
 //!
-//! `proto` has their protobuf form, for gRPC.
-//!
-//! Not here: the meaning of messages, sockets, errors of the store.
+//! This module only encodes and decodes. It does no I/O, and does not interpret messages or define the store's errors.
 
-// Its macro is used where a call of its own is declared, too.
+// Visible to the crate, because other modules use its macros to declare their own messages.
 #[macro_use]
 pub(crate) mod message;
 #[macro_use]

@@ -1,4 +1,4 @@
-//! Whole numbers.
+//! Encodes and decodes integer fields in JSON and protobuf.
 
 use super::{
     proto::{Malformed, Wire},
@@ -6,8 +6,8 @@ use super::{
     write,
 };
 
-/// Parses the text of a JSON number that is whole: `10`, `1e1`, `10.0`, `-0`. Refuses a plus sign, a leading zero and white
-/// space.
+/// Parses a JSON number that has an integer value: `10`, `1e1`, `10.0`, `-0`. Rejects a plus sign, a leading zero and
+/// whitespace.
 fn parse(text: &str) -> Option<i128> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -40,7 +40,7 @@ fn parse_exponent(text: &str) -> Option<i32> {
     text.parse().ok()
 }
 
-/// `digits * 10^exponent`, if that is whole and not too large.
+/// Returns `digits * 10^exponent` if it is an integer that fits in an `i128`.
 fn scale(digits: &str, exponent: i32) -> Option<i128> {
     let digits = digits.trim_start_matches('0');
     let significant = digits.trim_end_matches('0');
@@ -52,7 +52,7 @@ fn scale(digits: &str, exponent: i32) -> Option<i128> {
     significant.parse::<i128>().ok()?.checked_mul(power)
 }
 
-/// The value of a float if it is whole.
+/// Converts a float that has no fractional part to an integer.
 fn whole(value: f64) -> Option<i128> {
     (value.fract() == 0.0 && value.abs() < 1e20).then_some(value as i128)
 }
@@ -76,12 +76,12 @@ macro_rules! integer {
 
             const IS_NUMBER: bool = true;
 
-            /// A number of 32 bits loses what is above them, as in every reader of protobuf.
+            /// A 32-bit field discards the upper bits, as in every protobuf decoder.
             fn from_wire(wire: Wire<'_>) -> Result<$Type, Malformed> {
                 Ok(scalar::number(wire)? as $Type)
             }
 
-            /// A negative number of 32 bits has the form of one of 64.
+            /// A negative 32-bit number is sign-extended to 64 bits.
             fn wire(&self) -> Wire<'_> {
                 Wire::Number(*self as i64 as u64)
             }

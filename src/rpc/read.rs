@@ -30,12 +30,12 @@ impl ParseError {
     }
 }
 
-/// The message in a body. An empty body is an empty message; anything after the first object is ignored.
+/// Decodes a JSON body. An empty body is an empty message. Anything after the first object is ignored.
 pub fn decode<M: Message + Value>(body: &[u8]) -> Result<M, ParseError> {
     Documents::new(body).next().unwrap_or_else(|| Ok(M::default()))
 }
 
-/// The messages in a body, with white space or nothing between them. Ends after an error.
+/// Iterates over concatenated JSON messages, which whitespace may separate. Stops after the first error.
 pub struct Documents<'a, M> {
     rest: &'a [u8],
     message: PhantomData<M>,

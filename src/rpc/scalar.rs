@@ -1,4 +1,4 @@
-//! Values of a single token: the trait for reading them, and its implementations for bool and text.
+//! The `Scalar` trait for values that are a single JSON token, and its implementations for `bool` and `String`.
 
 use std::{fmt, marker::PhantomData};
 
@@ -6,7 +6,7 @@ use serde::de::{Error, Visitor};
 
 use super::proto::{Malformed, Wire};
 
-/// A number as it is in the document.
+/// A JSON number as serde_json reports it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Number {
     Signed(i64),
@@ -14,7 +14,7 @@ pub(super) enum Number {
     Float(f64),
 }
 
-/// A value that is read from one token. Kinds of tokens without an implementation are refused.
+/// A value that is read from one JSON token. The default `from_` methods reject their kind of token.
 pub(super) trait Scalar: Sized {
     const KIND: &'static str;
 
@@ -30,7 +30,7 @@ pub(super) trait Scalar: Sized {
         None
     }
 
-    /// The protobuf form is a number.
+    /// True if the protobuf form is a varint.
     const IS_NUMBER: bool;
 
     fn from_wire(wire: Wire<'_>) -> Result<Self, Malformed>;
@@ -38,7 +38,7 @@ pub(super) trait Scalar: Sized {
     fn wire(&self) -> Wire<'_>;
 }
 
-/// For scalars that are numbers.
+/// Returns the value of a varint field.
 pub(super) fn number(wire: Wire<'_>) -> Result<u64, Malformed> {
     match wire {
         Wire::Number(number) => Ok(number),
@@ -46,7 +46,7 @@ pub(super) fn number(wire: Wire<'_>) -> Result<u64, Malformed> {
     }
 }
 
-/// For the others.
+/// Returns the payload of a length-delimited field.
 pub(super) fn bytes(wire: Wire<'_>) -> Result<&[u8], Malformed> {
     match wire {
         Wire::Bytes(value) => Ok(value.bytes),

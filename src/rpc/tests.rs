@@ -1,4 +1,4 @@
-//! Both directions, as recorded from etcd 3.5.30's gateway.
+//! Tests for encoding and decoding messages. The expected JSON was recorded from etcd 3.5.30's gateway.
 
 use arbtest::arbitrary::{Result, Unstructured};
 
@@ -305,7 +305,7 @@ fn a_key_value_is_written_the_same_wherever_its_bytes_lie() {
     }
 }
 
-/// Most messages have few fields.
+/// Picks a field number, usually a low one, because most messages have few fields.
 fn any_number(u: &mut Unstructured<'_>) -> Result<u32> {
     Ok(match u.int_in_range(0..=11)? {
         0 => *u.choose(&[64, 1001, 1002, 1003])?,
@@ -314,10 +314,10 @@ fn any_number(u: &mut Unstructured<'_>) -> Result<u32> {
     })
 }
 
-/// Fields with random numbers and values. Nested messages are made of the same, so some of their fields fit.
+/// Encodes fields with random numbers and values. Nested messages are built the same way, so some fields are valid.
 fn any_fields(u: &mut Unstructured<'_>, depth: usize) -> Result<Vec<u8>> {
     let mut out = proto::Writer::default();
-    // Few, because all of them have to fit.
+    // Generate few fields, because one invalid field makes decoding of the nested message fail.
     for _ in 0..u.int_in_range(0..=3)? {
         let field = any_number(u)?;
         match u.int_in_range(0..=3)? {
@@ -335,7 +335,7 @@ fn any<M: Message>(u: &mut Unstructured<'_>) -> Result<M> {
     for _ in 0..u.int_in_range(0..=40)? {
         let field = any_number(u)?;
         let nested = any_fields(u, 3)?;
-        // What does not fit this message, or a part of it, is left out.
+        // Ignore errors: a field that is invalid for this message, or for a nested one, is left out.
         let _ = match u.int_in_range(0..=3)? {
             0 => message.merge_field(field, proto::Wire::Number(u.int_in_range(0..=4)?)),
             1 => message.merge_field(field, proto::Wire::Number(u.arbitrary()?)),
@@ -384,7 +384,7 @@ fn both_forms_have_the_same_messages() {
     }
 }
 
-/// As protoc's writers for etcd's protocol have them.
+/// The expected bytes are what protoc's generated code writes for etcd's protocol.
 #[test]
 fn protobuf_as_other_programs_write_it() {
     let put =
@@ -401,14 +401,14 @@ fn protobuf_as_other_programs_write_it() {
     };
     let bytes = b"\x10\x02\x1a\x01k\x30\x00\x82\x04\x01\x00";
     assert_eq!((proto::encode(&compare), proto::decode(bytes)), (bytes.to_vec(), Ok(compare)));
-    // A list of numbers is one field, or one for each.
+    // A list of numbers may be packed into one field, or repeated as one field per item.
     let create =
         WatchCreateRequest { filters: vec![FilterType::NoPut, FilterType::NoDelete], ..Default::default() };
     assert_eq!(proto::encode(&create), b"\x2a\x02\x00\x01");
     for bytes in [&b"\x2a\x02\x00\x01"[..], b"\x28\x00\x28\x01", b"\x2a\x01\x00\x28\x01"] {
         assert_eq!(proto::decode(bytes), Ok(create.clone()));
     }
-    // A message in two parts is one, and unknown fields of every type are skipped.
+    // A nested message that occurs twice is merged, and unknown fields of every type are skipped.
     let bytes = b"\x0a\x02\x08\x07\x0a\x02\x18\x09\x79\x01\x02\x03\x04\x05\x06\x07\x08\x7d\x01\x02\x03\x04\xfa\x01\x01x";
     let header = Some(ResponseHeader { cluster_id: 7, revision: 9, ..Default::default() });
     assert_eq!(proto::decode(bytes), Ok(PutResponse { header, prev_kv: None }));
@@ -430,7 +430,7 @@ fn malformed_protobuf_is_refused() {
         assert_eq!(decode(bytes), Err(error), "{bytes:02x?}");
     }
     assert_eq!(proto::decode::<AuthUserGetRequest>(b"\x0a\x01\xff"), Err(Malformed::Text));
-    // A transaction in a transaction, and so on: each level takes a part of the stack.
+    // Deeply nested transactions must be rejected, because each level uses stack space.
     let mut nested = Vec::new();
     for _ in 0..10_000 {
         let mut out = proto::Writer::default();

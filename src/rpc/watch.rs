@@ -1,4 +1,4 @@
-//! Watches.
+//! Messages of the Watch service.
 
 use super::{EventType, FilterType, KeyValue, ResponseHeader};
 use crate::types::Bytes;

@@ -1,15 +1,15 @@
-//! Encodes messages, directly into a vector of bytes.
+//! Encodes messages as JSON, directly into a byte vector.
 
 use super::{Form, Value};
 
-/// A message as one compact line, without the line's end.
+/// Encodes a message as one line of compact JSON, without a trailing newline.
 pub fn encode(message: &impl Value) -> Vec<u8> {
     let mut out = Vec::new();
     message.write(&mut out);
     out
 }
 
-/// The same in another form.
+/// Like `encode`, but uses the JSON style `F` instead of the gateway's.
 pub fn encode_as<F: Form>(message: &impl Value) -> Vec<u8> {
     let mut out = Vec::new();
     message.put::<F>(&mut out);
@@ -37,7 +37,7 @@ pub fn key(out: &mut Vec<u8>, key: &str) {
     out.extend_from_slice(key.as_bytes());
 }
 
-/// A decimal number.
+/// Writes an integer in decimal.
 pub fn integer(out: &mut Vec<u8>, negative: bool, magnitude: u64) {
     if negative {
         out.push(b'-');
@@ -45,7 +45,7 @@ pub fn integer(out: &mut Vec<u8>, negative: bool, magnitude: u64) {
     out.extend_from_slice(itoa::Buffer::new().format(magnitude).as_bytes());
 }
 
-/// A string with its quotes.
+/// Writes a quoted and escaped JSON string.
 pub fn text(out: &mut Vec<u8>, text: &str) {
     serde_json::to_writer(out, text).expect("a vector takes what memory takes");
 }
