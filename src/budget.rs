@@ -1,6 +1,6 @@
-//! Memory that large requests and answers share: each waits until its part is free, in the order in which they came.
+//! A memory budget for large requests and responses: a FIFO semaphore that counts bytes.
 //!
-//! A task that holds a share must not wait for another one, or two such tasks could wait for each other.
+//! A task that holds a share must not wait for another share, or two such tasks could deadlock.
 
 use std::{
     cell::{Cell, RefCell},
@@ -23,7 +23,7 @@ struct Waiting {
     waker: Waker,
 }
 
-/// A part of a budget, until it is dropped.
+/// A reservation of bytes from a budget. Dropping it releases them.
 pub struct Share {
     budget: Rc<Budget>,
     bytes: usize,
@@ -35,7 +35,7 @@ impl Budget {
         Rc::new(Budget { bytes_max, used, waiting, next_ticket })
     }
 
-    /// Waits for a share. One that is larger than the whole budget is given once nothing else is in use.
+    /// Waits for a share of `bytes`. A request larger than the whole budget is granted once nothing else is in use.
     pub(crate) async fn share(self: &Rc<Budget>, bytes: usize) -> Share {
         let mut place = Place { budget: self, ticket: None };
         poll_fn(|context| place.poll(bytes, context)).await;
@@ -47,7 +47,7 @@ impl Budget {
         Share { budget: self.clone(), bytes }
     }
 
-    /// Returns a share only if that needs no waiting.
+    /// Returns a share only if it is available without waiting.
     pub(crate) fn try_share(self: &Rc<Budget>, bytes: usize) -> Option<Share> {
         (self.has_room(bytes) && !self.is_wanted()).then(|| self.grant(bytes))
     }
@@ -61,7 +61,7 @@ impl Budget {
         self.used.get()
     }
 
-    /// Some task waits for a share.
+    /// Returns true if any task is waiting for a share.
     pub(crate) fn is_wanted(&self) -> bool {
         !self.waiting.borrow().is_empty()
     }
@@ -71,7 +71,8 @@ impl Budget {
         used == 0 || used + bytes <= self.bytes_max
     }
 
-    /// Nothing is borrowed while a task is woken, or a waker dropped: when the server stops, that can drop another task in the line.
+    /// Wakes the first waiter. The queue must not be borrowed while a waker is woken or dropped, because during
+    /// shutdown that can drop another waiting task.
     fn wake_first(&self) {
         let first = self.waiting.borrow().front().map(|first| first.waker.clone());
         first.into_iter().for_each(Waker::wake);
@@ -83,7 +84,7 @@ impl Share {
         self.bytes
     }
 
-    /// Some task waits for memory that this share takes.
+    /// Returns true if any task is waiting for memory from this share's budget.
     pub(crate) fn is_wanted(&self) -> bool {
         self.budget.is_wanted()
     }
@@ -102,7 +103,7 @@ impl Drop for Share {
     }
 }
 
-/// A place in the line, given up when it is dropped.
+/// A task's position in the wait queue. Dropping it removes the task from the queue.
 struct Place<'a> {
     budget: &'a Budget,
     ticket: Option<u64>,
@@ -162,7 +163,7 @@ mod tests {
             let first = budget.share(6).await;
             let mut large = pin!(budget.share(8));
             assert!(poll_once(large.as_mut()).await.is_none());
-            // There is room for it, but the large one came first.
+            // The small share would fit, but the large one came first.
             let mut small = pin!(budget.share(1));
             assert!(poll_once(small.as_mut()).await.is_none() && budget.is_wanted());
             drop(first);

@@ -1,4 +1,4 @@
-//! The build script.
+//! The build script. It records the commit and packs the files of the web UI.
 
 #[path = "../packaging/commit.rs"]
 mod commit;

@@ -1,14 +1,16 @@
 //! A consistent key-value store with etcd's v3 API for small boards.
 //!
-//! Programs can use [`client`], a client of any cluster, and [`rpc`], its messages: what works with one version works with every later
-//! one. `examples/lamps.rs` begins with them. The other modules are the server's own. They are public for its tests, and change freely.
+//! Programs can use [`client`], a client for any cluster, and [`rpc`], its messages. Both are stable: code that works
+//! with one version works with every later version. See `examples/lamps.rs` to get started.
+//!
+//! The other modules are internal to the server. They are public only for its tests, and may change at any time.
 #![doc = include_str!("../docs/architecture/README.md")]
 
 pub use solder_core::{
     autopilot, device, input, lease, logging, raft, replica, snapshot, store, system, types, wal, watch,
 };
 
-// First, because other modules declare messages and calls, too.
+// Must come first, because other modules use its macros to declare messages and calls.
 #[macro_use]
 pub mod rpc;
 

@@ -1,4 +1,4 @@
-//! What tasks wait for: another task that wakes them, a moment, and a job of their own.
+//! Small async helpers: wake-up signals between tasks, deadlines, timeouts and optional jobs. Not Unix signals.
 
 use std::{
     future::{Future, pending},
@@ -22,7 +22,8 @@ use smol::{
     channel::{Receiver, Sender, bounded},
 };
 
-/// Lets one task wake another that has something to look at. If raised while no task waits, the next one to wait sees it. Raised twice, it is seen once.
+/// Lets one task wake another. If it is raised while no task waits, the next wait returns immediately. Several raises
+/// before a wait count as one.
 #[derive(Debug)]
 pub(crate) struct Signal(Sender<()>, Receiver<()>);
 
@@ -49,8 +50,8 @@ impl Signal {
     }
 }
 
-/// Waits for a moment, or forever without one. Even if the moment has passed, other tasks run first: all tasks share the main thread, so
-/// one that waits for the past again and again would otherwise stop the whole member.
+/// Waits until `due`, or forever if it is `None`. Always yields, even if `due` has passed. All tasks share the main
+/// thread, so a loop on an expired deadline would otherwise block the whole member.
 pub(crate) async fn moment(due: Option<Instant>) {
     match due {
         Some(due) => drop(Timer::at(due).await),
@@ -81,7 +82,7 @@ pub(crate) async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) ->
     executor.run(stream::iter(tasks).then(|task| task).collect()).await
 }
 
-/// A piece of work that a task does beside others.
+/// A boxed future that a task polls alongside its other work.
 pub(crate) type Job<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// Waits for a job, if there is one, and removes it when it is done. Cancel-safe.
@@ -94,7 +95,8 @@ pub(crate) async fn finished<F: Future + Unpin>(job: &mut Option<F>) -> F::Outpu
     done
 }
 
-/// Polls a future only after that future was woken itself. Beside one that is polled for each request, it then costs next to nothing.
+/// Wraps a future so that it is polled only after its own waker has fired. It then costs almost nothing to race it
+/// against a future that is woken for every request.
 pub(crate) struct Apart<F> {
     future: Pin<Box<F>>,
     alarm: Arc<Alarm>,
@@ -125,7 +127,7 @@ impl<F: Future> Future for Apart<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        // The waker is kept before the alarm is looked at, so that none raised meanwhile is missed.
+        // Store the waker before checking the flag, so that a concurrent wake-up is not lost.
         self.alarm.outer.lock().unwrap_or_else(PoisonError::into_inner).clone_from(context.waker());
         if !self.alarm.is_raised.swap(false, Ordering::AcqRel) {
             return Poll::Pending;

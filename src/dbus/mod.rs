@@ -1,29 +1,29 @@
-//! A client of the system's D-Bus, as small as avahi and systemd need it: calls, their answers, and signals.
+//! A minimal D-Bus client for the system bus. It supports what avahi and systemd need: calls, replies and signals.
 //!
 //! ```text
 //!   AUTH EXTERNAL, DATA, BEGIN          the bus asks the kernel for the user of the other end
 //!
 //!    0  'l' or 'B'      byte order
-//!    1  u8              1 call, 2 answer, 3 error, 4 signal
+//!    1  u8              1 call, 2 reply, 3 error, 4 signal
 //!    2  u8              flags
 //!    3  u8              1: the version of the protocol
-//!    4  u32             bytes of the body
-//!    8  u32             serial; an answer names that of its call
-//!   12  u32             bytes of the fields
+//!    4  u32             length of the body
+//!    8  u32             serial; a reply refers to the serial of its call
+//!   12  u32             length of the fields
 //!   16  fields          each at a multiple of 8: u8 code, a variant
 //!       body            at a multiple of 8
 //! ```
 //!
-//! A number stands at a multiple of its size.
+//! Each number is aligned to its size.
 //!
-//! Why no crate: `zbus` adds 1.4 MB to the binary; smaller ones block a thread, or need libdbus.
+//! No crate is used, because `zbus` adds 1.4 MB to the binary, and the smaller crates block a thread or need libdbus.
 
 use std::{collections::VecDeque, env, io, os::unix::net::UnixStream, time::Duration};
 
 use async_io::Async;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 
-/// The socket of the bus, unless the environment names another.
+/// The default socket of the system bus. `SOCKET_VARIABLE` overrides it.
 const SOCKET: &str = "/run/dbus/system_bus_socket";
 const SOCKET_VARIABLE: &str = "DBUS_SYSTEM_BUS_ADDRESS";
 
@@ -33,7 +33,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(25);
 /// Avahi's messages have a few hundred bytes, so a longer one is invalid.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// The most signals that wait while a call is answered. Avahi sends one for each change of its state.
+/// The most signals that are queued while a call waits for its reply. Avahi sends one for each state change.
 const SIGNALS_MAX: usize = 64;
 
 const CALL: u8 = 1;
@@ -41,7 +41,7 @@ const ANSWER: u8 = 2;
 const ERROR: u8 = 3;
 const SIGNAL: u8 = 4;
 
-/// Does not start the called service: a daemon that was stopped stays stopped.
+/// A message flag that keeps the bus from starting the called service, so a stopped daemon stays stopped.
 const NO_AUTO_START: u8 = 2;
 
 const HEADER_BYTES: usize = 16;
@@ -139,7 +139,7 @@ impl Bus {
         self.call(of_bus("AddMatch"), Body::default().text(rule)).await.map(drop)
     }
 
-    /// Does a service run under this name?
+    /// Returns true if a running service owns this name.
     pub async fn has(&mut self, name: &str) -> Result<bool, Error> {
         let answer = self.call(of_bus("NameHasOwner"), Body::default().text(name)).await?;
         Ok(answer.body().u32()? != 0)
@@ -249,12 +249,12 @@ impl Body {
         self
     }
 
-    /// An empty list of byte strings.
+    /// Appends an empty array of byte arrays.
     pub fn no_bytes(self) -> Body {
         self.with("aay", 4, &[0; 4])
     }
 
-    /// A list of bytes.
+    /// Appends a byte array.
     pub fn bytes(self, bytes: &[u8]) -> Body {
         let mut body = self.with("ay", 4, &length(bytes.len()));
         body.bytes.extend_from_slice(bytes);
@@ -382,13 +382,13 @@ impl Reader<'_> {
         if size > MESSAGE_BYTES_MAX { Err(invalid("a message is too long")) } else { Ok(size) }
     }
 
-    /// A string or a path.
+    /// Reads a string or an object path.
     pub fn text(&mut self) -> io::Result<String> {
         let size = self.size()?;
         self.string(size)
     }
 
-    /// A string of any type, as properties are.
+    /// Reads a variant that holds a string or an object path. Property values are variants.
     pub fn any_text(&mut self) -> io::Result<String> {
         match self.signature()?.as_str() {
             "s" | "o" => self.text(),
@@ -396,7 +396,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A property that is a boolean.
+    /// Reads a variant that holds a boolean. Any other type reads as false.
     pub fn any_bool(&mut self) -> io::Result<bool> {
         Ok(self.signature()? == "b" && self.u32()? != 0)
     }
@@ -417,7 +417,7 @@ impl Reader<'_> {
 mod tests {
     use super::*;
 
-    /// As the bus sends it, in either byte order.
+    /// Encodes a signal as the bus sends it, in either byte order.
     fn signal(is_big_endian: bool) -> Vec<u8> {
         let u32 = |number: u32| if is_big_endian { number.to_be_bytes() } else { number.to_le_bytes() };
         let mut message = vec![if is_big_endian { b'B' } else { b'l' }, SIGNAL, 1, 1];
@@ -428,7 +428,7 @@ mod tests {
         message.extend([8, 1, b'g', 0, 2, b'i', b's', 0]);
         message.extend([5, 1, b'u', 0]);
         message.extend(u32(9));
-        // The last field is not padded, but the body begins behind a gap.
+        // The length of the fields excludes this padding, which aligns the body.
         message.extend([9, 1, b'g', 0, 0, 0, 0, 0]);
         message.extend(u32(2));
         message.extend(u32(5));
@@ -482,7 +482,7 @@ mod tests {
             for byte in [0, 1, 0x7f, 0xff] {
                 let mut bad = good.clone();
                 bad[at] = byte;
-                // An error or a message, and no panic.
+                // Decoding may fail or succeed, but must not panic.
                 if let Ok(Some((message, _))) = decode(&bad) {
                     let _ = (message.body().u32(), message.body().text());
                 }

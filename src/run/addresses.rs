@@ -1,6 +1,6 @@
-//! Listen addresses that this board does not have yet: Wi-Fi may connect minutes after the start.
+//! Reports listen addresses that this board does not have yet. Wi-Fi, for example, may connect minutes after startup.
 //!
-//! `system::listen_early` binds them at the start, so they work as soon as they are there. This module only reports them.
+//! `system::listen_early` binds such addresses at startup, so they work as soon as they appear.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::{
     system::is_own_address,
 };
 
-/// Each look is one system call per address.
+/// The polling interval. Each poll costs one system call per address.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn missing(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddr> {
@@ -25,7 +25,7 @@ pub(super) fn explain(missing: &[SocketAddr]) -> Condition {
     ADDRESS_MISSING.with(details, "see `ip address`; it is served there as soon as it has")
 }
 
-/// Reports each address once this board has it. Ends when none is missing.
+/// Reports the missing addresses as a condition, and logs each one when it appears. Returns when none is missing.
 pub(super) async fn watch(member: Member, mut missing: Vec<SocketAddr>) {
     while !missing.is_empty() {
         member.report(explain(&missing));

@@ -1,4 +1,4 @@
-//! How this board starts: with its data, as a member of --initial-cluster, or by joining with a URL.
+//! Decides how this board starts: from its existing data, as a member of --initial-cluster, or by joining with a URL.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -29,13 +29,13 @@ pub(super) struct Beginning {
     pub(super) tls: Option<Tls>,
     /// The URLs on which it listens for peers.
     pub(super) listen: Vec<PeerUrl>,
-    /// Other boards are to join, and cannot yet.
+    /// Set if this board is founding a cluster that the other boards cannot join yet.
     pub(super) founding: Option<Founding>,
     /// Why --discovery is ignored.
     pub(super) ignored: Option<Condition>,
 }
 
-/// Blocks as long as waiting for other boards can help. Errors: one line that says what to do.
+/// Prepares the member's startup. Blocks while it waits for other boards. An error is one line that includes the fix.
 pub(super) fn of(settings: &Settings, waiting: &Waiting<'_>) -> Result<Beginning, Trouble> {
     let options = options::member(settings);
     match &settings.reach {
@@ -52,12 +52,13 @@ fn by_files(
 ) -> Result<Beginning, Trouble> {
     options.start = bootstrap::start(settings, &options, waiting)?;
     let tls = settings.peer_tls.clone().map(Tls::Files);
-    // Locked only now, so that a board that is refused leaves no directory behind.
+    // Lock the data directory only now, so that a rejected board leaves no directory behind.
     let claim = member::claim(&settings.data_dir).map_err(|error| error.to_string())?;
     let listen = settings.listen_peer.clone();
     Ok(Beginning { claim, options, trust: None, tls, listen, founding: None, ignored: None })
 }
 
+/// For boards that generate their own keys. Falls back to `by_files` if the board has no certificate.
 fn by_keys(
     settings: &Settings,
     mut options: member::Options,
@@ -107,7 +108,7 @@ fn by_keys(
         founding = read(&trust)?;
     }
     if let (Some(founding), Some(tls)) = (&founding, &mut trust) {
-        // The founding may have been cut off at this point.
+        // A crash may have interrupted the founding before this step.
         tls.found()?;
         options.start = Start::Formed(founding.formation.clone());
         options.peer_urls = reach.urls(address_outward().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
@@ -135,7 +136,7 @@ fn join(
              `solder discovery new` makes a URL with a secret"
         );
     }
-    // A living member keeps its name, and this board gets digits behind it until that member is replaced.
+    // With --replace, the old member keeps its name until it is replaced. Until then, this board adds a suffix.
     let (name, is_default_name) = match &settings.replaces {
         Some(name) if settings.is_default_name || settings.name == *name => (name, true),
         Some(name) => {

@@ -1,4 +1,5 @@
-//! Warns if a new store is empty while another data directory is nearby: a changed --name, --data-dir or user leads to a new directory.
+//! Warns if the store is empty but another data directory is nearby. Changing --name, --data-dir or the user selects a
+//! new directory, so the user may have meant the old one.
 
 use std::{
     env, fs,
@@ -17,13 +18,13 @@ const ENDING: &str = "solder";
 /// The data directory of the systemd unit.
 const OF_THE_SYSTEM: &str = "/var/lib/solder";
 
-/// Bounds the time that a start takes in a directory with very many files.
+/// The most directory entries to scan. This bounds the startup time in a directory with very many files.
 const LISTED_MAX: usize = 1000;
 
-/// Directories that the warning names.
+/// The most directories that the warning lists.
 const TOLD_MAX: usize = 3;
 
-/// The warning. `None`: the store is in use, or there is no other.
+/// Returns the warning, or `None` if this store has been used or no other data directory was found.
 pub(super) fn look(settings: &Settings) -> Option<Condition> {
     let dir = &settings.data_dir;
     let others = others(dir);

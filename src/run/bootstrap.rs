@@ -1,9 +1,9 @@
-//! How a board without data starts: asks the boards in --initial-cluster for their list of members. `member` decides what
-//! follows from the answers.
+//! Bootstraps a board without data by asking the boards in --initial-cluster for their member lists. `member` decides
+//! what to do with the responses. The procedure depends on --initial-cluster-state:
 //!
 //! ```text
-//!   new, with others   one round: an answer may be a reason against it; if no board answers, this is a first start
-//!   existing           round after round, until an answer tells as which member this board joins, or all answers are refusals
+//!   new        ask once; a response may forbid founding; if no board responds, this is a first start
+//!   existing   retry until a response identifies this board's member, the members reject it, or time runs out
 //! ```
 
 use std::time::{Duration, Instant, SystemTime};
@@ -19,21 +19,22 @@ use crate::{
 
 use super::{held::Trouble, waiting::Waiting};
 
-/// A TLS handshake takes a small board half a second, and the asked board may be starting itself.
+/// The timeout per request. A TLS handshake takes a small board half a second, and the peer may still be starting.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// The time between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// After a power cut in the whole house, boards start at different times.
+/// How long to retry while no member responds. After a power cut, boards come back at different times.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// A member that refuses this board may not know its addition yet: it is asked again for this time.
+/// How long to retry after a rejection. The member may not have learned yet that this board was added.
 const UNFIT_PATIENCE: Duration = Duration::from_secs(3);
 
 const TELL_EVERY: Duration = Duration::from_secs(30);
 
-/// How `options` start if there is no data. Blocks. Errors: one line that says what to do.
+/// Determines how the member starts, and blocks while it asks other boards. A board with data keeps `options.start`.
+/// An error is one line that includes the fix.
 pub(super) fn start(settings: &Settings, options: &Options, waiting: &Waiting<'_>) -> Result<Start, Trouble> {
     if member::has_data(&settings.data_dir) {
         return Ok(options.start.clone());
@@ -64,13 +65,14 @@ fn others(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, String> {
     others.map(|(_, urls)| urls.iter().map(|url| PeerUrl::parse(url)).collect()).collect()
 }
 
+/// Requests the member list from the other boards in --initial-cluster.
 struct Asking {
     asker: Asker,
     others: Vec<Vec<PeerUrl>>,
 }
 
 impl Asking {
-    /// Asks all at the same time. Returns the answers, or why there is none.
+    /// Asks all other boards concurrently. Returns a member list or an error for each.
     async fn round(&self) -> Vec<Result<MemberList, String>> {
         join_all(self.others.iter().map(|urls| self.asker.ask(urls, ANSWER_MAX))).await
     }

@@ -1,4 +1,4 @@
-//! Starts what serves devices: the agent of this board's own, and the listeners for pigpio's protocol.
+//! Starts the device tasks: the agent for this board's devices, the pigpio listeners and the MQTT publisher.
 
 use std::{net::TcpListener, rc::Rc};
 
@@ -13,12 +13,12 @@ use crate::{
     pigpio::{self, Elsewhere, Pins},
 };
 
-/// Binds all addresses, in the order of the settings.
+/// Binds the pigpio addresses, in the order of the settings.
 pub(super) fn bind(settings: &Settings) -> Result<Vec<TcpListener>, String> {
     settings.pigpio.listen.iter().map(|(address, _)| pigpio::bind(*address)).collect()
 }
 
-/// Serves until it is dropped.
+/// The running device tasks. Dropping this cancels them.
 pub(super) struct Running {
     own: Option<Handle>,
     _tasks: Vec<Task<()>>,

@@ -1,9 +1,9 @@
-//! Decides whether the data of a board stays when it is started with the URL of a cluster.
+//! Decides what happens to a board's existing data when it is started with a join URL.
 //!
 //! ```text
-//!   a member of that cluster, as far as it knows    serves; the URL only names addresses of members
-//!   a cluster of its own, with an unused store      removes the store, and joins
-//!   all others                                      serves; the URL is ignored, with a warning that says why
+//!   already a member of that cluster, as far as it knows   serves; the URL only supplies member addresses
+//!   a single-board cluster with an unused store            deletes the store, and joins
+//!   anything else                                          serves; ignores the URL, and warns with the reason
 //! ```
 
 use crate::{
@@ -14,16 +14,16 @@ use crate::{
     rpc::{Condition, conditions::DISCOVERY_IGNORED},
 };
 
-/// What the board does.
+/// What a board with existing data does about the join URL.
 pub(super) enum Fate {
     Serves,
-    /// The data has been removed.
+    /// The unused store has been deleted, and the board joins the cluster.
     Joins,
-    /// It serves its data, and reports this warning.
+    /// The board ignores the URL, serves its data, and reports this warning.
     Ignores(Condition),
 }
 
-/// `folder`: the one with this board's keys.
+/// Makes the decision. If the result is `Fate::Joins`, the store has already been deleted.
 pub(super) fn decide(settings: &Settings, url: &JoinUrl, claim: &Claim) -> Result<Fate, String> {
     let folder = &claim.tls_dir();
     let tls = BoardTls::open(folder)?;
@@ -47,7 +47,7 @@ pub(super) fn decide(settings: &Settings, url: &JoinUrl, claim: &Claim) -> Resul
             );
             return Ok(Fate::Joins);
         }
-        // It may have joined the same cluster by an invitation.
+        // The board may have joined this same cluster with an invitation instead of the discovery token.
         Some(Use::Members) if url.pin().is_none() && token.is_empty() && has_joined => {
             return Ok(Fate::Serves);
         }
@@ -61,9 +61,10 @@ pub(super) fn decide(settings: &Settings, url: &JoinUrl, claim: &Claim) -> Resul
     )))
 }
 
-/// An invitation contains the hash of the CA's certificate. A discovery token is compared with the one that the board registered with.
+/// Returns true if the URL belongs to this board's cluster. An invitation is matched by the hash of the CA certificate.
+/// A discovery URL is matched by the token with which the board registered.
 ///
-/// A board that was recovered with a new CA still has the URL of its old cluster in its config file.
+/// The former CA matches too, because a board that was recovered with a new CA still has the old URL in its config.
 fn is_of(url: &JoinUrl, tls: Option<&BoardTls>, token: &str) -> bool {
     match url.pin() {
         Some(pin) => tls.is_some_and(|tls| [tls.pin(), tls.former_pin()].contains(&Some(pin.clone()))),

@@ -1,13 +1,14 @@
-//! A board that cannot serve before its operator does something, such as one whose URL has expired or that was removed from its cluster.
+//! Handles errors that only an operator can fix, such as an expired invite URL or removal from the cluster.
 //!
-//! As a service it does not end: the service manager would start it again every few seconds, for ever. It says what to do, to clients and
-//! in `systemctl status`, and ends after a long pause, so that it is started for another try.
+//! Under a service manager the process does not exit right away, because it would be restarted every few seconds
+//! forever. Instead it reports the fix to clients and in `systemctl status`. After a long pause it exits, and the
+//! restart is the next attempt.
 //!
 //! ```text
-//!   serve --Trouble--> the same program anew, with the reason in REASON --> answers clients --pause--> ends, and is started
+//!   serve --Trouble--> re-exec with the reason in REASON --> reports it to clients --pause--> exits, is restarted
 //! ```
 //!
-//! The program begins anew because what has served may still hold its addresses, its files and its memory.
+//! The process re-executes itself because the failed server may still hold its sockets, files and memory.
 
 use std::{env, os::unix::process::CommandExt as _, process::Command, time::Duration};
 
@@ -17,20 +18,20 @@ use futures_lite::future;
 use super::{Doors, notify, signals, waiting::Waiting};
 use crate::{config::Settings, member::Failure, signal::within};
 
-/// Seconds, a blank, and the reason.
+/// The environment variable that survives the re-exec. It holds the pause in seconds, a space, and the reason.
 const REASON: &str = "SOLDER_HELD_FOR";
 
-/// Most of what is wrong has to be corrected on this board.
+/// The default pause. It is long, because most problems need a manual fix on this board.
 const PAUSE: Duration = Duration::from_secs(1800);
 
-/// `solder member add`, which another member is to run, may be the next command.
+/// The pause if the cluster does not know this board. The operator may be about to run `solder member add` elsewhere.
 const PAUSE_FOR_MEMBERS: Duration = Duration::from_secs(60);
 
-/// Why a board does not serve.
+/// An error that keeps the board from serving.
 pub(super) struct Trouble {
-    /// One line that says what to do.
+    /// One line that includes the fix.
     why: String,
-    /// When another try may help. `None`: at once.
+    /// How long to wait before the next attempt. With `None`, the process exits immediately.
     pause: Option<Duration>,
 }
 
@@ -39,15 +40,15 @@ impl Trouble {
         Trouble { why, pause: Some(PAUSE) }
     }
 
-    /// The members do not know this board.
+    /// The error for a board that the cluster's members do not know.
     pub(super) fn unknown(why: String) -> Trouble {
         Trouble { why, pause: Some(PAUSE_FOR_MEMBERS) }
     }
 
-    /// Returns why the process ends, unless it begins anew to wait.
+    /// Re-executes the process to wait, if there is a pause and a service manager. Otherwise returns the error message.
     pub(super) fn end(self) -> String {
         let Some(pause) = self.pause.filter(|_| notify::is_heard()) else { return self.why };
-        // An upgrade may have replaced the file.
+        // An upgrade may have replaced the executable.
         let program = env::current_exe().ok().filter(|program| program.exists());
         let error = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()))
             .args(env::args_os().skip(1))
@@ -70,14 +71,14 @@ impl From<String> for Trouble {
     }
 }
 
-/// How long this process is to wait, and why. `None`: it is to serve.
+/// Returns the pause and the reason if this process was re-executed to wait, or `None` if it should serve.
 pub(super) fn reason() -> Option<(Duration, String)> {
     let reason = env::var(REASON).ok()?;
     let (seconds, why) = reason.split_once(' ')?;
     Some((Duration::from_secs(seconds.parse().ok()?), why.to_owned()))
 }
 
-/// Answers clients until the pause is over, or the process is told to end.
+/// Reports the error to clients until the pause is over or a stop signal arrives.
 pub(super) fn wait(settings: &Settings, pause: Duration, why: &str) -> Result<(), String> {
     let doors = Doors::bind(settings)?;
     let waiting = Waiting::at(&doors, settings);
@@ -89,7 +90,7 @@ pub(super) fn wait(settings: &Settings, pause: Duration, why: &str) -> Result<()
     Ok(())
 }
 
-/// Nothing runs that could hang.
+/// Pings the systemd watchdog unconditionally, because nothing is running that could hang.
 async fn show_life() {
     let Some(interval) = notify::watchdog_interval() else { return future::pending().await };
     loop {

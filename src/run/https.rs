@@ -1,7 +1,7 @@
-//! https for clients: the certificate, and the addresses that are opened for other machines.
+//! Manages HTTPS for clients: keeps the certificate current, and opens listeners for other machines.
 //!
-//! The listeners of `--listen-client-urls` take both http and https. A board that listens on loopback alone opens its other
-//! addresses, for https only, while any client has an access.
+//! The listeners of `--listen-client-urls` accept both HTTP and HTTPS. While any access token exists, a board that
+//! listens only on loopback also opens its other addresses, for HTTPS only.
 
 use std::{
     collections::BTreeMap,
@@ -26,20 +26,20 @@ use crate::{
     tls::{self, Clock, Ends, Listening, Policy, Watched},
 };
 
-/// How often this board's addresses are looked at: a router may give it another.
+/// How often to check this board's addresses, because a router may assign a new one.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// https stays open for this long after the last access has ended, so that its client learns why it is refused.
+/// How long HTTPS stays open after the last access token has ended, so that its client learns why it is rejected.
 const UNUSED_AFTER: Duration = Duration::from_secs(600);
 
-/// How often the files of `--cert-file` are looked at.
+/// How often to check the files of `--cert-file` for changes.
 const READ_EVERY: Duration = Duration::from_secs(60);
 
 /// The certificate that an administrator provides.
 pub(super) struct Provided(Watched<Arc<ServerConfig>>);
 
 impl Provided {
-    /// Errors: one line that names the file and what is wrong with it.
+    /// Loads the certificate files. An error is one line that names the file and the problem.
     pub(super) fn read(files: &ClientTls, policy: Policy) -> Result<Provided, String> {
         let files = files.clone();
         let paths = [Some(&files.cert), Some(&files.key), files.trusted_ca.as_ref()];
@@ -75,7 +75,7 @@ fn load(files: &ClientTls, policy: Policy, clock: Clock) -> Result<(Arc<ServerCo
     Ok((config, ends))
 }
 
-/// SHA-256 of the certificate by which clients recognize this board: its CA's, if that stands behind its own.
+/// Returns the SHA-256 of the certificate that clients pin: the last in the chain, which is the CA's if it is included.
 pub(super) fn pin(files: &ClientTls) -> Result<[u8; 32], String> {
     let chain = tls::certificates(&files.cert)?;
     Ok(tls::sha256(chain.last().expect("a file has at least one")))
@@ -85,7 +85,7 @@ fn set(certificate: &Certificate, config: Option<Arc<ServerConfig>>) {
     *certificate.write().unwrap_or_else(PoisonError::into_inner) = config;
 }
 
-/// Serves clients by https as long as the member runs.
+/// Maintains the certificate and the HTTPS listeners for as long as the member runs.
 pub(super) async fn serve<T>(
     member: Member,
     server: Rc<HttpServer<Api>>,
@@ -103,7 +103,7 @@ pub(super) async fn serve<T>(
     or(certified, open_addresses(&member, &server, &settings)).await
 }
 
-/// Has the cluster's CA certify this board while that is of use.
+/// Keeps a certificate from the cluster's CA installed while access tokens exist, or permanently if `always` is set.
 async fn certify<T>(member: &Member, certificate: &Certificate, always: bool) -> T {
     loop {
         if !always {
@@ -141,7 +141,7 @@ async fn until_unused(member: &Member) {
     }
 }
 
-/// Opens the addresses that this board has got, and closes those that it has lost.
+/// Opens listeners on this board's new addresses, and closes those on addresses that it has lost.
 fn open_new(
     member: &Member,
     server: &HttpServer<Api>,

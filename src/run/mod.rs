@@ -1,14 +1,14 @@
-//! Runs a board: connects settings, listeners, the member and the API.
+//! Runs `solder serve`: connects the settings, listeners, member and API, and shuts them down in order.
 //!
 //! ```text
-//!   Settings --> listeners (bound first: a port in use touches no data)
-//!            --> beginning (without data: other boards are asked, or admit this one)
-//!            --> member    (the directory is locked, log and database are read)
-//!            --> doors     (clients are served on the main thread, beside the member's engine)
-//!   SIGTERM  --> doors close and answer what is under way --> the member flushes --> out
+//!   Settings --> listeners (bound first, so that a port conflict fails before any data is touched)
+//!            --> beginning (a board without data bootstraps or joins)
+//!            --> member    (locks the data directory, reads the WAL and the database)
+//!            --> doors     (the client listeners; served on the main thread with the member's engine)
+//!   SIGTERM  --> listeners close, requests in flight finish --> the member flushes --> exit
 //! ```
 //!
-//! Not here: decisions. They are made in `config`, `member` and `api`.
+//! This module only connects the parts. The decisions are made in `config`, `member` and `api`.
 
 mod addresses;
 mod beginning;
@@ -60,13 +60,13 @@ use self::{beginning::Beginning, held::Trouble, signals::Stop, waiting::Waiting}
 
 pub use self::options::member as member_options;
 
-/// The service manager's timeout for a start, which reads the log and the database.
+/// The startup timeout to request from the service manager. Startup includes reading the WAL and the database.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The time between two looks whether the member can serve.
+/// The delay between checks of whether the member is ready to serve.
 const NOT_READY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Serves until it is told to stop. Errors: one line that says what happened, to what, and what to do.
+/// Serves until a stop signal arrives. An error is one line with the problem, what it affects, and the fix.
 pub fn serve(settings: &Settings) -> Result<(), String> {
     logging::start(settings.log);
     if let Some((pause, why)) = held::reason() {
@@ -85,7 +85,8 @@ fn try_serve(settings: &Settings) -> Result<(), Trouble> {
     let provided = settings.client_tls.as_ref().map(read_files).transpose()?;
     let _sign = doors.tell_commands();
     notify::starting(START_TIMEOUT);
-    // Before peers are accepted: until then other boards get "connection refused" at once, and need not wait.
+    // Peer listeners are bound only after `beginning::of`. Until then, other boards get "connection refused"
+    // immediately instead of waiting for a timeout.
     let is_first_start = !member::has_data(&settings.data_dir);
     let waiting = Waiting::at(&doors, settings);
     let Beginning { claim, mut options, trust, tls, listen, founding, ignored } =
@@ -106,7 +107,7 @@ fn try_serve(settings: &Settings) -> Result<(), Trouble> {
     warnings.into_iter().chain(ignored).for_each(|condition| member.warn(condition));
     let mut engine = pin!(engine);
     if member.replaces().is_some() {
-        // All that this board publishes has its name in it, so nothing is served before it has that name.
+        // Everything that this board publishes contains its name, so it serves nothing until it has the new name.
         let replaced = returning(member.replace(|why| waiting.say(why)), None);
         let ended = async { Some(engine.as_mut().await) };
         if let Some(ended) = waiting.during(executor.run(future::or(ended, replaced))) {
@@ -119,13 +120,13 @@ fn try_serve(settings: &Settings) -> Result<(), Trouble> {
     let speaking = executor.spawn(speak(member.clone(), settings.clone(), is_first_start));
     let serving = executor.spawn(doors.serve(member, provided, settings.clone(), executor.clone(), begun));
     let ended = async_io::block_on(executor.run(engine));
-    // Tells the local network by mDNS that this board is gone.
+    // Cancelling the task withdraws this board's mDNS announcement.
     async_io::block_on(executor.run(speaking.cancel()));
     drop((serving, founding, watching, warning));
     ended.map_err(Trouble::from)
 }
 
-/// Problems of the data directory and the settings.
+/// Returns warnings about the data directory and the settings.
 fn warnings(settings: &Settings, start: &Start) -> Vec<Condition> {
     let begins_alone = *start == Start::Alone && !settings.discovery_alone;
     let forced = settings.force_source.as_ref().map(|source| {
@@ -138,7 +139,7 @@ fn warnings(settings: &Settings, start: &Start) -> Vec<Condition> {
     [storage::look(&settings.data_dir), other_data(), forced].into_iter().flatten().collect()
 }
 
-/// The warning if other machines can use this board by plain HTTP.
+/// Returns a warning if other machines can reach this board over plain HTTP.
 fn open_http(settings: &Settings) -> Option<Condition> {
     let is_open =
         |address: &&SocketAddr| !address.ip().is_loopback() && !settings.https_only.contains(address);
@@ -149,7 +150,7 @@ fn open_http(settings: &Settings) -> Option<Condition> {
     ))
 }
 
-/// Repeats the warning whenever authentication is disabled. With users, such an address is open to those that log in.
+/// Reports the plain HTTP warning whenever authentication is disabled. While it is enabled, clients must log in.
 async fn warn_without_users(member: Member, warning: Condition) {
     loop {
         let has_users = member.users().is_enabled;
@@ -162,13 +163,14 @@ async fn warn_without_users(member: Member, warning: Condition) {
     }
 }
 
-/// The founder makes it possible for the other boards to join, once.
+/// On the founding board, opens the new cluster for the other boards to join. Then deletes the founding record, so that
+/// this happens only once.
 async fn form(member: Member, founding: Founding, tls_dir: PathBuf) {
     member.begin_forming(&founding.formation, founding.secret).await;
     smol::unblock(move || Founding::forget(&tls_dir)).await;
 }
 
-/// The listeners for clients.
+/// The listening sockets for clients, metrics, DNS and pigpio.
 struct Doors {
     clients: Vec<Listener>,
     metrics: Vec<Listener>,
@@ -192,7 +194,7 @@ impl Doors {
         })
     }
 
-    /// Lets commands on this board find the server, whatever its address and port are.
+    /// Publishes the client addresses locally, so that commands on this board find the server without --endpoints.
     fn tell_commands(&self) -> Option<served::Sign> {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().map(Listener::address).collect();
         addresses.sort_by_key(|address| !is_own_address(address.ip()));
@@ -256,15 +258,17 @@ impl Doors {
     }
 }
 
-/// The URL of one of our own addresses for clients.
+/// Formats one of this board's client addresses as a URL.
 fn url(settings: &Settings, address: SocketAddr) -> String {
     let scheme = if settings.https_only.contains(&address) { "https" } else { "http" };
     format!("{scheme}://{address}")
 }
 
-/// A board that is alone has to find out after its start how much of its log is committed. A client that read before would see
-/// revisions go back, so clients wait; the port is bound already. A member of several may be cut off and must still answer
-/// serializable reads: it accepts clients at once.
+/// Starts accepting clients once the member is ready.
+///
+/// After a restart, a single-member cluster must first find out how much of its WAL is committed. An earlier read could
+/// see revisions go backwards, so clients wait on the port, which is already bound. A member of a larger cluster
+/// accepts clients immediately, because it must serve serializable reads even when it is cut off from its peers.
 async fn open_clients(member: Member, server: Rc<HttpServer<Api>>, listeners: Vec<Listener>, stop: Stop) {
     future::or(until_ready(&member), stop.clone().asked()).await;
     listeners.into_iter().for_each(|listener| server.open(listener));
@@ -280,7 +284,7 @@ async fn until_ready(member: &Member) {
     }
 }
 
-/// Announces this member by mDNS, if the settings want that.
+/// Announces this member by mDNS, if the discovery URL asks for it.
 async fn speak(member: Member, settings: Settings, is_first_start: bool) {
     let Some(url) = settings.discovery.as_ref().filter(|url| JoinUrl::is_for_neighbours(url)) else { return };
     let port = settings.reach.as_ref().map_or(0, Reach::port);
@@ -293,8 +297,8 @@ async fn speak(member: Member, settings: Settings, is_first_start: bool) {
     }
 }
 
-/// Logs a hint if there is another cluster in the network: a board that has just founded its own may have been meant to join
-/// that one.
+/// Warns if another cluster is on the local network. A board that has just founded its own cluster may have been meant
+/// to join that cluster.
 async fn tell_of_others(member: &Member, port: u16) {
     let found = mdns::browse(&addresses_towards_neighbours()).await.unwrap_or_default();
     let is_here = |place: &SocketAddr| address_towards(place.ip()) == Some(place.ip());
@@ -309,7 +313,7 @@ async fn tell_of_others(member: &Member, port: u16) {
     }
 }
 
-/// Reports that clients are served, once they are.
+/// Waits until the member is ready, then logs that and notifies the service manager.
 async fn announce(member: Member, settings: Settings, at: Vec<String>, begun: Instant) {
     until_ready(&member).await;
     let whom = if settings.discovery_alone { "discovery" } else { "clients" };

@@ -1,12 +1,12 @@
-//! Notifications to the service manager. Without one (`NOTIFY_SOCKET` is not set) nothing is sent.
+//! Sends `sd_notify` messages to the service manager. If `NOTIFY_SOCKET` is not set, nothing is sent.
 //!
-//! If a notification fails, there is a warning, and the manager's own timeouts apply.
+//! If a notification fails, Solder logs a warning, and the manager's own timeouts apply.
 
 use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-/// The beginning of the status of a board that waits for its operator.
+/// The prefix of the status of a board that is waiting for its operator.
 pub const HELD: &str = "does not serve: ";
 
 /// Is there a service manager?
@@ -14,33 +14,33 @@ pub fn is_heard() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty())
 }
 
-/// The start is over, and what follows is for the operator to do.
+/// Reports that startup has finished, but that the board cannot serve until the operator acts.
 pub fn held(why: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(&format!("{HELD}{why}"))]);
 }
 
-/// The board serves clients from now on.
+/// Reports that the board is now serving clients.
 pub fn ready(status: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
-/// New requests are refused; those under way are answered.
+/// Reports that the board is shutting down. It rejects new requests and finishes those in flight.
 pub fn stopping() {
     tell(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
 
-/// One line for `systemctl status`.
+/// Sets the status line that `systemctl status` shows.
 pub fn status(status: &str) {
     tell(&[NotifyState::Status(status)]);
 }
 
-/// The start takes longer: it reads a long log, or catches up. Counted from now.
+/// Extends the startup timeout to `within` from now, for reading a long WAL or catching up.
 pub fn starting(within: Duration) {
     let micros = u32::try_from(within.as_micros()).unwrap_or(u32::MAX);
     tell(&[NotifyState::ExtendTimeoutUsec(micros)]);
 }
 
-/// The same for a long wait. To be repeated within that time.
+/// Like `starting`, but also sets the status line. During a long wait, call it again before `within` has passed.
 pub fn waiting(status: &str, within: Duration) {
     let micros = u32::try_from(within.as_micros()).unwrap_or(u32::MAX);
     tell(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status(status)]);
@@ -51,7 +51,7 @@ pub fn watchdog_interval() -> Option<Duration> {
     sd_notify::watchdog_enabled().map(|timeout| timeout / 2).filter(|interval| !interval.is_zero())
 }
 
-/// All threads work. To be called only after this was checked.
+/// Pings the watchdog. Call this only after checking that all threads are making progress.
 pub fn alive() {
     tell(&[NotifyState::Watchdog]);
 }

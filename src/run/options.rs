@@ -1,16 +1,16 @@
-//! Converts the settings into the options of each part.
+//! Converts the settings into the options of the member, the peer transport, the HTTP server and the API.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{api, config::Settings, http, join::Origin, member, peer, store};
 
-/// Descriptors for files, sockets between threads and the like, besides connections.
+/// File descriptors to allow in addition to client connections, for files, internal sockets and the like.
 const DESCRIPTORS_BESIDE: u64 = 64;
 
-/// The least that the database allocates beyond its pages in use.
+/// The minimum disk space that the database preallocates beyond its used pages.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
 
-/// The initial size of the map; it grows up to the budget's.
+/// The initial size of the database's memory map. It grows up to `Budget::db_map_bytes_max`.
 const MAP_BYTES: u64 = 64 << 20;
 
 /// The member's options.
@@ -22,7 +22,7 @@ pub fn member(settings: &Settings) -> member::Options {
         name: settings.name.clone(),
         is_default_name: settings.is_default_name,
         host_name: host_name(settings),
-        // A board that only lists its lines has no commands and wires to lose.
+        // A board that only lists its GPIO lines has no commands or wires to lose, so it does not count.
         #[cfg(feature = "gpio")]
         has_devices: settings.devices.as_ref().is_some_and(|own| own.is_all || !own.devices.is_empty()),
         cluster_token: settings.cluster_token.clone(),
@@ -49,7 +49,7 @@ pub fn member(settings: &Settings) -> member::Options {
         lmdb: store::LmdbOptions {
             map_bytes: MAP_BYTES.min(budget.db_map_bytes_max),
             map_bytes_max: budget.db_map_bytes_max,
-            // Half of it may be used up when the disk is full, and then there must be room for what is pending.
+            // Half of the headroom may be used up when the disk fills, and the pending changes must still fit.
             headroom_bytes: HEADROOM_BYTES_MIN.max(2 * budget.pending_bytes_max),
         },
         slow_request: settings.slow_request,
@@ -108,7 +108,7 @@ pub(super) fn api(settings: &Settings) -> api::Options {
     }
 }
 
-/// Data in memory wears nothing out.
+/// Returns the options for SD card wear. Writes are not counted if the data directory is in memory.
 fn wear(settings: &Settings) -> api::WearOptions {
     let defaults = api::WearOptions::default();
     let is_in_memory = super::storage::is_in_memory(&settings.data_dir);
@@ -118,7 +118,7 @@ fn wear(settings: &Settings) -> api::WearOptions {
     }
 }
 
-/// Each connection needs a descriptor. Systems allow 1024 at first, and more on request.
+/// Raises the limit on open files, because each connection needs a descriptor. The soft limit is usually only 1024.
 pub(super) fn raise_descriptors(connections_max: usize) {
     let wanted = connections_max as u64 + DESCRIPTORS_BESIDE;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);

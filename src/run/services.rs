@@ -1,4 +1,4 @@
-//! Starts what serves this board's services: the agent that checks and publishes them, their names, and DNS.
+//! Starts the service tasks: the agent that checks and publishes this board's services, mDNS announcements, and DNS.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ use crate::{
     services::{self, Catalogue, Handle, OwnNames},
 };
 
-/// Binds the addresses for DNS. Another member on this machine may have the default one.
+/// Binds the DNS addresses. Failing to bind the default is not an error: another member on this machine may have it.
 pub(super) fn bind(settings: &Settings) -> Result<Vec<Dns>, String> {
     let mut bound = Vec::new();
     for address in &settings.services.dns {
@@ -27,7 +27,7 @@ pub(super) fn bind(settings: &Settings) -> Result<Vec<Dns>, String> {
     Ok(bound)
 }
 
-/// The tasks serve until they are dropped.
+/// Starts the tasks, which run until they are dropped.
 pub(super) fn serve(
     api: Api,
     listeners: Vec<Dns>,

@@ -1,4 +1,4 @@
-//! Signals that end the process.
+//! Waits for a termination signal, and tells tasks to stop.
 
 use async_signal::{Signal, Signals};
 use futures_lite::StreamExt as _;
@@ -32,7 +32,7 @@ impl Stop {
         self.0.close();
     }
 
-    /// Returns once `ask` was called: nothing is ever sent.
+    /// Returns once `ask` has closed the channel. Nothing is ever sent on it.
     pub(super) async fn asked(self) {
         let _ = self.1.recv().await;
     }

@@ -7,7 +7,7 @@ use crate::{
     system::{Unfit, Volatile, unfit, volatile},
 };
 
-/// The warning. `dir` is a data directory that this process has locked.
+/// Returns the warning, if any. `dir` is a data directory that this process has locked.
 pub(super) fn look(dir: &Path) -> Option<Condition> {
     let file = dir.join("LOCK");
     let (problem, fix) = match (volatile(&file), unfit(&file)) {

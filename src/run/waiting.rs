@@ -1,4 +1,4 @@
-//! While this board waits to join: tells clients so, and extends the timeout of the service manager again and again.
+//! Reports to clients why this board is waiting to join, and keeps extending the service manager's startup timeout.
 
 use std::{
     cell::Cell,
@@ -15,12 +15,13 @@ use crate::{
     http::{self, Listener},
 };
 
-/// The reason may change with each attempt; the service manager is told at most this often.
+/// The minimum interval between status updates to the service manager. The reason may change with every attempt.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// The time for responses that are under way when the wait is over.
+/// The grace period for responses that are in flight when the wait ends.
 const STOP_MAX: Duration = Duration::from_secs(1);
 
+/// A temporary HTTP server on the client listeners that responds with the reason for the wait.
 pub(super) struct Waiting<'a> {
     doors: &'a Doors,
     settings: &'a Settings,
@@ -35,7 +36,7 @@ impl<'a> Waiting<'a> {
         Waiting { doors, settings, page, told_at: Cell::default() }
     }
 
-    /// Does work that may take long, and answers clients meanwhile. Blocks. Afterwards the listeners are as before.
+    /// Blocks on `work`, and responds to clients while it runs. The listeners stay open afterwards.
     pub(super) fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let executor = Rc::new(LocalExecutor::new());
         let stop = Stop::new();
@@ -46,7 +47,7 @@ impl<'a> Waiting<'a> {
             serving.await;
             done
         }));
-        // Cancelled tasks are dropped when the executor runs them once more: they hold sockets, and the executor itself.
+        // The executor drops a cancelled task only when it runs it again. Such tasks hold sockets and the executor.
         while executor.try_tick() {}
         done
     }

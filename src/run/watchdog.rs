@@ -1,4 +1,4 @@
-//! Sends signs of life to systemd's watchdog as long as the threads of engine, log and store show theirs.
+//! Pings systemd's watchdog as long as the engine, WAL and store threads are making progress.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::member::{self, Member};
 
 use super::notify;
 
-/// Without a watchdog it ends at once.
+/// Returns immediately if no watchdog is configured.
 pub(super) async fn watch(member: Member) {
     let Some(interval) = notify::watchdog_interval() else { return };
     loop {
@@ -21,8 +21,8 @@ pub(super) async fn watch(member: Member) {
     }
 }
 
-/// A worn card may stall for seconds. So a thread gets two thirds of the manager's timeout, counted from when it was last asked
-/// for a sign of life.
+/// How long a thread may show no progress. A worn SD card can stall for seconds, so this is two thirds of the watchdog
+/// timeout, counted from when the thread was last probed.
 fn patience(interval: Duration) -> Duration {
     interval * 4 / 3 + member::PULSE_EVERY
 }
