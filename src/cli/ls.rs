@@ -44,9 +44,13 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
             if next.as_ref().is_some_and(|next| kv.key < *next) {
                 continue;
             }
-            let shown = if arguments.recursive { &kv.key[..] } else { child(&kv.key, directory.len()) };
-            output.bytes(&session.text(shown));
-            next = Some(behind(shown, &kv.key));
+            let folder = subdirectory(&kv.key, directory.len()).filter(|_| !arguments.recursive);
+            output.bytes(&session.text(folder.unwrap_or(&kv.key[..])));
+            // A subdirectory is listed once, so skip its contents.
+            next = Some(match folder {
+                Some(folder) => KeyRange::prefix(folder).range_end,
+                None => KeyRange::key_after(&kv.key),
+            });
         }
         match next {
             Some(next) if page.more => range.key = next,
@@ -55,22 +59,11 @@ pub(super) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     }
 }
 
-/// The part of a key up to the first `/` below the directory. At the top, a leading `/` belongs to the name.
-fn child(key: &[u8], directory: usize) -> &[u8] {
+/// The part of a key up to the first `/` below the directory, if any. At the top, a leading `/` belongs to the name.
+fn subdirectory(key: &[u8], directory: usize) -> Option<&[u8]> {
     let from = directory + usize::from(directory == 0 && key.first() == Some(&b'/'));
-    match key[from..].iter().position(|byte| *byte == b'/') {
-        Some(slash) => &key[..from + slash + 1],
-        None => key,
-    }
-}
-
-/// The key at which the listing continues: the first key after `shown` and, if that is a directory, its contents.
-fn behind(shown: &[u8], key: &[u8]) -> Bytes {
-    if shown.len() < key.len() || shown.ends_with(b"/") && shown == key {
-        KeyRange::prefix(shown).range_end
-    } else {
-        KeyRange::key_after(key)
-    }
+    let slash = key[from..].iter().position(|byte| *byte == b'/')?;
+    Some(&key[..=from + slash])
 }
 
 #[cfg(test)]
@@ -78,13 +71,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn children() {
-        assert_eq!(child(b"/a/b/c", 3), b"/a/b/");
-        assert_eq!(child(b"/a/b", 3), b"/a/b");
-        assert_eq!(child(b"/a/b", 0), b"/a/");
-        assert_eq!(child(b"a/b", 0), b"a/");
-        assert_eq!(child(b"/", 0), b"/");
-        assert_eq!(behind(b"/a/b/", b"/a/b/c")[..], *b"/a/b0");
-        assert_eq!(behind(b"/a/b", b"/a/b")[..], *b"/a/b\0");
+    fn subdirectories() {
+        assert_eq!(subdirectory(b"/a/b/c", 3), Some(&b"/a/b/"[..]));
+        assert_eq!(subdirectory(b"/a/b", 0), Some(&b"/a/"[..]));
+        assert_eq!(subdirectory(b"a/b", 0), Some(&b"a/"[..]));
+        assert_eq!(subdirectory(b"/a/b", 3), None);
+        assert_eq!(subdirectory(b"/a/", 3), None);
+        assert_eq!(subdirectory(b"/", 0), None);
     }
 }

@@ -43,6 +43,17 @@ fn keys_in_order_and_as_a_tree() {
     assert_eq!(board.ok(&["ls", "/none"]), "");
 }
 
+#[test]
+fn a_key_that_ends_in_a_slash_hides_no_other_keys() {
+    let board = Board::new();
+    for key in ["/", "/x", "a/", "a/b", "a/c/", "a/c/d"] {
+        board.ok(&["put", key, "v"]);
+    }
+    assert_eq!(board.ok(&["ls"]), "/\n/x\na/\n");
+    assert_eq!(board.ok(&["ls", "a"]), "a/\na/b\na/c/\n");
+    assert_eq!(board.ok(&["ls", "-r"]), "/\n/x\na/\na/b\na/c/\na/c/d\n");
+}
+
 /// A tree of more than one page, with a directory across the end of a page.
 #[test]
 fn a_large_tree() {
