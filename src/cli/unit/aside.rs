@@ -1,5 +1,6 @@
 //! Replaces a board's data directory and keeps the old directory as a backup. A power failure at any moment leaves
-//! either the old or the new data in place.
+//! either the old or the new data in place. The exception is a file system that cannot exchange two directories
+//! atomically. There, the old data can be left in `DIR.moving`.
 //!
 //! ```text
 //!   DIR.new                  is filled while DIR is unchanged
@@ -28,7 +29,7 @@ pub(in crate::cli) struct Aside {
 }
 
 /// Replaces `dir` with a new directory that belongs to `owner`. `fill` must create and populate the directory at the
-/// path that it is given. If `fill` fails, `dir` is unchanged.
+/// path that it is given. If `fill` fails, `dir` is unchanged. If `dir` is an empty mount point, `fill` is given `dir`.
 pub(in crate::cli) fn replace(
     dir: &Path,
     owner: (u32, u32),
@@ -109,7 +110,10 @@ impl Aside {
 
 /// Creates an empty data directory. The board's service definitions are kept, because they are not cluster data.
 pub(in crate::cli) fn blank(new: &Path, former: &Path) -> Result<(), Failure> {
-    DirBuilder::new().mode(0o700).create(new).map_err(|error| Failure::of_file(new, &error))?;
+    // An empty mount point is used in place.
+    if !new.is_dir() {
+        DirBuilder::new().mode(0o700).create(new).map_err(|error| Failure::of_file(new, &error))?;
+    }
     keep_services(new, former)
 }
 
@@ -212,6 +216,12 @@ mod tests {
 
         let twice = [(); 2].map(|()| replace(&dir, owner, |new| blank(new, &dir)).expect("it is ours").old);
         assert!(twice[0].is_some() && twice[0] != twice[1], "{twice:?}");
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_replaced_is_used_in_place() {
+        let mount_point = tempfile::TempDir::new().expect("a temporary directory");
+        assert!(blank(mount_point.path(), mount_point.path()).is_ok());
     }
 
     #[test]
