@@ -39,7 +39,7 @@ use super::{
 /// A handshake needs little stack, as its state is on the heap.
 const STACK_BYTES: usize = 512 << 10;
 
-/// The most encrypted bytes that a session buffers while the socket is full: one record.
+/// The most encrypted bytes that a session buffers while the socket is full: two TLS records.
 const SEND_BUFFER_BYTES: usize = 32 << 10;
 
 /// A session after its handshake.
