@@ -1,4 +1,4 @@
-//! Serves etcd's own clients, which speak gRPC: the same calls as below `/v3/`, at the same port.
+//! The entry point for gRPC, which etcd's own clients use. It serves the same calls as `/v3/`, on the same port.
 
 use super::{
     Api,
@@ -34,7 +34,7 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
     };
     let route = Route::Call(row);
     if api.member.users().is_enabled {
-        // Boxed, like all that few calls need: the memory of a call is reserved when it begins.
+        // Boxed, like every rare path, because a call reserves the memory for its whole future when it starts.
         return Box::pin(async move {
             let api = api.for_client(grpc.stream.requester().peer());
             let caller = api.identify(&route, &grpc.stream.requester()).await;
@@ -45,7 +45,7 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
     match api.caller(&route, &grpc.stream.requester()) {
         Ok(Caller::Open) => api.call_by_grpc(row, &Caller::Open, &mut grpc).await,
         Ok(caller) => Box::pin(serve_while_valid(api, row, &caller, &mut grpc)).await,
-        // With the other text, etcd's clients try a hundred times more, also without a password that they could try.
+        // On "invalid auth token", etcd clients retry a hundred times, even if they have no password to try.
         Err(_) if authorization(&grpc.stream.requester()).is_none() => {
             grpc.end(Err(&AuthError::UserNameEmpty.into()))
         }
@@ -59,7 +59,8 @@ async fn serve_while_valid(
     caller: &Caller,
     grpc: &mut Grpc<'_>,
 ) -> Result<(), Closed> {
-    // etcd has refused this until 3.5.32. By JSON it was always accepted here, so only the new form does what etcd's clients expect.
+    // Before 3.5.32, etcd required the root role for `Status`. Solder's JSON API does not require it, so only gRPC
+    // behaves as etcd clients expect.
     if row.takes::<StatusRequest>()
         && let Caller::User(_) = caller
         && let Err(refusal) = api.check(caller, || Needs::of(Need::Known).for_users(OfUsers::RoleRoot)).await
@@ -69,7 +70,7 @@ async fn serve_while_valid(
     let serving = api.call_by_grpc(row, caller, grpc);
     match api.while_valid(caller, row.is_decided_once(), serving).await {
         Some(done) => done,
-        // What has begun must not look complete.
+        // Close the stream, so that a partial response does not look complete.
         None if grpc.stream.is_started() => Err(Closed),
         None => grpc.end(Err(&Refusal::no_credential(true))),
     }

@@ -1,26 +1,26 @@
-//! The API: etcd's v3 gateway, raw values below `/kv/`, discovery, and pages for tools.
+//! The client API: etcd's v3 API over JSON and gRPC, raw values under `/kv/`, discovery, monitoring and the web UI.
 //!
 //! ```text
-//!   http --Exchange--> routes --> rights: which client is it, and may it do this?
+//!   http --Exchange--> routes --> rights: authenticates the client and authorizes the request
 //!                        |
-//!                        +-- calls        etcd's calls below /v3/, and Solder's own of the same form
-//!                        +-- rest         raw values, devices, services, what belongs to this board: for curl
+//!                        +-- calls        etcd's RPCs under /v3/, and Solder's extensions
+//!                        +-- rest         endpoints for curl: raw values, devices, services, this board's settings
 //!                        +-- discovery    /new, /<token>/...
 //!                        +-- monitoring   version, health, metrics
-//!                        +-- page         what a browser gets at /
-//!                        +-- overview     how boards, devices and services are
+//!                        +-- page         the web UI at /
+//!                        +-- overview     the health of boards, devices and services
 //!
-//!   http --Stream--> grpc --> rights, calls: the same for etcd's own clients
+//!   http --Stream--> grpc --> rights, calls: the same RPCs for gRPC clients
 //!
-//!   forms: how requests are read and answers written, for all of them
+//!   forms: request decoding and response encoding, shared by all of the above
 //! ```
 //!
-//! - `forms/errors.rs` is the only file that has status codes. Paths are in `routes` and, for calls, in `rpc`.
-//! - Requests that cannot succeed are refused before they are proposed, in the order in which etcd checks.
-//! - No response that can be as large as the store is built whole. If a response has begun and cannot be finished, the connection
-//!   is closed, so that it does not look complete.
+//! - Only `forms/errors.rs` contains numeric status codes. Paths are in `routes`, except RPC paths, which are in `rpc`.
+//! - A request that cannot succeed is rejected before it is proposed. The checks run in the same order as in etcd.
+//! - A response that can be as large as the store is never built in memory. If a response has started and cannot be
+//!   finished, the connection is closed, so that the client does not mistake it for complete.
 //!
-//! Not here: sockets, the details of JSON, files, decisions about data.
+//! Sockets, JSON parsing, files and the storage logic are in other modules.
 
 // Builds without some features leave shared helpers unused. The full build still reports unused code.
 #![cfg_attr(not(all(feature = "gpio", feature = "grpc", feature = "page")), allow(unused))]
@@ -66,7 +66,7 @@ use crate::{
     types::{Command, Error, KeyRange, Outcome, RangeRequest, Revision, TxnOutcome, TxnRequest, limits},
 };
 
-/// The version of etcd whose API this is.
+/// The etcd version whose API Solder implements.
 const SERVER_VERSION: &str = "3.5.30";
 
 /// etcd's cluster version if all members have that version.
@@ -75,10 +75,10 @@ const CLUSTER_VERSION: &str = "3.5.0";
 /// What etcd's gRPC server accepts in addition to the request itself.
 const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 
-/// A value from this size on is written in pieces.
+/// Values of this size or larger are written in chunks.
 const LARGE_BYTES: usize = 64 << 10;
 
-/// For the names, numbers and white space of a document, in addition to its base64.
+/// The allowance for the field names, numbers and whitespace of a JSON request, on top of its base64 data.
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
 
 /// The interval of progress notifications in a watch without events, etcd's `--experimental-watch-progress-notify-interval`.
@@ -115,15 +115,16 @@ impl Options {
         self.request_bytes_max + GRPC_OVERHEAD_BYTES
     }
 
-    /// The largest document: that message, all of it in base64.
+    /// The largest JSON request body: the largest gRPC message, entirely in base64.
     fn body_bytes_max(&self) -> usize {
         self.message_bytes_max().div_ceil(3) * 4 + JSON_OVERHEAD_BYTES
     }
 }
 
-/// Handles all requests of clients, or, if authentication is enabled, one of them.
+/// The handler for client requests. One instance serves all requests, unless authentication is enabled. Then each
+/// request gets its own instance, see `for_client`.
 pub struct Api {
-    /// Its writes are refused if the client may no longer make them when they are applied.
+    /// Writes through this handle are rejected if the client has lost its permission by the time they are applied.
     member: Member,
     /// The client's address.
     from: IpAddr,
@@ -166,7 +167,7 @@ impl Handler for Api {
         }
         match self.caller(&route, &exchange.requester()) {
             Ok(Caller::Open) => self.serve(route, &Caller::Open, exchange).await,
-            // A response that takes long ends with the right to it.
+            // A long-running response ends when the client loses its permission.
             Ok(caller) => Box::pin(self.serve_while_valid(route, &caller, exchange)).await,
             Err(refusal) => unauthorized(&route, exchange, &refusal).await,
         }
@@ -215,13 +216,13 @@ impl Api {
         let (asked, is_decided) = (route.clone(), route.is_decided_once());
         match self.while_valid(caller, is_decided, self.serve(route, caller, exchange)).await {
             Some(done) => done,
-            // What has begun must not look complete.
+            // Close the connection, so that a partial response does not look complete.
             None if exchange.is_answered() => Err(Closed),
             None => unauthorized(&asked, exchange, &Refusal::no_credential(true)).await,
         }
     }
 
-    /// `None`: the client's right to what is served has ended.
+    /// Runs `serving` while the client's credential is valid. Returns `None` if the client loses its permission first.
     async fn while_valid<T>(
         &self,
         caller: &Caller,
@@ -229,18 +230,18 @@ impl Api {
         serving: impl Future<Output = T>,
     ) -> Option<T> {
         if is_decided {
-            // A client that revokes its own access is told that this was done.
+            // Always finish, so that a client that revokes its own access token still gets the response.
             return Some(serving.await);
         }
         let ended = async {
             self.until_access_ends(caller).await;
             None
         };
-        // Nothing is sent that came with the end of the right to it, or after it.
+        // `ended` is polled first, so nothing is sent that happened together with the revocation or after it.
         future::or(ended, async { Some(serving.await) }).await
     }
 
-    /// The same API for one client, whose rights are checked again when its writes are applied.
+    /// Returns an instance for one client, whose permissions are checked again when its writes are applied.
     fn for_client(&self, from: IpAddr) -> Api {
         Api { member: self.member.for_client(), from, shared: self.shared.clone() }
     }
@@ -301,7 +302,8 @@ impl Api {
         calls::header(member::Header { revision, ..self.member.header() })
     }
 
-    /// Adds why, if this member has no leader, its cluster is not founded yet, voters are missing, or a disk is full.
+    /// Adds an explanation to an error if the cause is known: this member has no leader, the cluster is not founded
+    /// yet, voters are missing, or a disk is full.
     fn explain(&self, refusal: Refusal) -> Refusal {
         let stuck =
             || refusal.is_for_lack_of_leader().then(|| Some(self.member.why_stuck()?.to_string())).flatten();

@@ -1,4 +1,5 @@
-//! In place of `page`, for builds without the feature `page`: what `solder status` and other boards read, and nothing for browsers.
+//! Replaces the `page` module in builds without the `page` feature. It has no web UI, and serves only the endpoints
+//! that `solder status` and other boards read.
 
 use super::{Api, forms::text, overview, rights::Caller};
 use crate::http::{Closed, Exchange};

@@ -1,4 +1,4 @@
-//! The table of paths and their handlers.
+//! Maps request paths to handlers.
 
 use std::borrow::Cow;
 
@@ -8,12 +8,12 @@ use super::{
     page,
 };
 
-/// The meaning of a path.
+/// The handler that a path selects.
 #[derive(Clone)]
 #[cfg_attr(test, derive(Debug, PartialEq))]
 pub(super) enum Route {
     Call(&'static Row),
-    /// Below /v3, but not a path of etcd.
+    /// A path under `/v3/` that is not a known call.
     NoCall,
     Page(Page),
     /// The raw value of a key: what follows `/kv/`, still percent-encoded, is the key.
@@ -26,26 +26,27 @@ pub(super) enum Route {
     /// What follows `/self`.
     Own(String),
     Discovery(Place),
-    /// The page for browsers: what follows `/page`.
+    /// A web UI path that needs a credential: what follows `/page`.
     Browser(String),
-    /// The same, for what needs no credential: the page itself, which browsers also get at `/`, and how to get a credential.
+    /// A web UI path that needs no credential: the static files, which browsers also get at `/`, and the login.
     OpenPage(String),
     Moved(String),
     Nothing,
 }
 
 impl Route {
-    /// Is it a call whose rights are looked at once?
+    /// Returns whether this is a call whose permissions are checked only once, at the start.
     pub(super) fn is_decided_once(&self) -> bool {
         matches!(self, Route::Call(row) if row.is_decided_once())
     }
 
-    /// May a pure discovery service serve this? None of these can read or write keys.
+    /// Returns whether a discovery-only server serves this route. Such routes cannot read or write arbitrary keys.
     pub(super) fn is_for_strangers(&self) -> bool {
         matches!(self, Route::Page(_) | Route::Metrics | Route::Discovery(_))
     }
 }
 
+/// A version or health endpoint.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Page {
     Version,
@@ -100,7 +101,7 @@ pub(super) fn find(path: &str) -> Route {
     if let Some(clean) = cleaned(&path) {
         return Route::Moved(clean);
     }
-    // As `/services` or `/services/web`.
+    // Matches `/services` and `/services/web`, for example, and returns the rest of the path.
     let below = |page: &str| {
         path.strip_prefix(page).filter(|rest| rest.is_empty() || rest.starts_with('/')).map(str::to_owned)
     };
@@ -135,7 +136,7 @@ fn sub_page(path: &str) -> Option<Page> {
     check(Check::READYZ, name).map(|check| Page::Readyz(Some(check)))
 }
 
-/// The path without empty, `.` and `..` steps, as Go's ServeMux cleans it; `None`: it is clean already.
+/// Removes empty, `.` and `..` segments from a path, like Go's ServeMux. Returns `None` if the path is already clean.
 fn cleaned(path: &str) -> Option<String> {
     let is_clean = path.starts_with('/')
         && path[1..].split('/').rev().skip(1).all(|step| !matches!(step, "" | "." | ".."))

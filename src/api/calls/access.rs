@@ -1,4 +1,4 @@
-//! Accesses for other machines.
+//! RPC handlers that create, list and revoke access tokens, the credentials that other machines use.
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +16,7 @@ use crate::{
     types::{Command, DeleteRangeRequest, KeyRange, NodeId, limits},
 };
 
-/// How long to wait until it is known which boards cannot be reached, and how often to look.
+/// How long to wait for the leader to find out which boards are unreachable, and how often to poll.
 const TRIED_WITHIN: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -64,7 +64,7 @@ impl Serve for rpc::AccessEndRequest {
             return Err(Refusal::told(Code::InvalidArgument, why).into());
         }
         api.member.access_revoke(&self.name).await.map_err(Refusal::of_write)?;
-        // What fails now does not make the access valid again.
+        // The token stays revoked even if one of the following steps fails.
         let but_revoked = |refusal: Refusal| {
             let why = format!(
                 "the access {} is revoked, but its wires were not all looked up or removed: see `solder gpio list`",
@@ -72,7 +72,7 @@ impl Serve for rpc::AccessEndRequest {
             );
             Refusal { explanation: Some(why), ..refusal }
         };
-        // Only now, so that none is made meanwhile.
+        // List the wires only after the revocation, so that the token cannot create another wire in between.
         let wires = if rights.is_limited_writer() {
             wires_below(api, &rights.prefix).await.map_err(but_revoked)?
         } else {
@@ -97,7 +97,7 @@ impl Serve for rpc::AccessEndRequest {
     }
 }
 
-/// The wires and schedules whose keys begin with the prefix.
+/// Returns the wires and schedules whose keys start with `prefix`.
 async fn wires_below(api: &Api, prefix: &[u8]) -> Result<Vec<(DeviceName, Part)>, Refusal> {
     let Some(range) = KeyRange::prefix(prefix).overlap(&KeyRange::prefix(DEVICES.as_bytes())) else {
         return Ok(Vec::new());
@@ -110,11 +110,12 @@ async fn wires_below(api: &Api, prefix: &[u8]) -> Result<Vec<(DeviceName, Part)>
         .collect())
 }
 
-/// The names of boards that are offline or not current, and so miss a change. Empty also if that cannot be told.
+/// Returns the names of the boards that miss a change because they are offline or not current.
+/// The list is also empty if this board cannot find that out.
 async fn unreached(api: &Api) -> Vec<String> {
     let begun = Instant::now();
     let mut roles = api.member.roles().await.unwrap_or_default();
-    // A new leader first has to try them.
+    // A newly elected leader first has to try to contact the members.
     while !api.member.awaited(&roles).is_empty() && begun.elapsed() < TRIED_WITHIN {
         Timer::after(PAUSE).await;
         roles = api.member.roles().await.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Calls about members and the cluster's settings.
+//! RPC handlers for cluster membership and cluster-wide settings.
 
 use super::{Api, Caller, Code, Fault, Need, Needs, Refusal, Serve, invite};
 use crate::{
@@ -36,7 +36,7 @@ impl Serve for rpc::MemberAddRequest {
     }
 }
 
-/// Why invitations end.
+/// The reason that is logged when `--stolen` revokes all invitations.
 const STOLEN: &str = "the card of a board was stolen";
 
 impl Serve for rpc::MemberEndRequest {
@@ -45,13 +45,13 @@ impl Serve for rpc::MemberEndRequest {
         let mut accesses = Vec::new();
         let mut invitations: Vec<String> =
             api.member.invitations().await.unwrap_or_default().into_iter().map(|one| one.id).collect();
-        // A member that removes itself stops soon afterwards.
+        // A member that removes itself stops soon afterwards, so it must do this before the removal.
         if self.stolen && id == api.member.id() {
             invitations = invite::end_all(api, STOLEN).await?;
             accesses = replace_ca(api).await?;
         }
         let left = match api.member.member_remove(id).await {
-            // That its card is stolen may have turned out later.
+            // The operator may learn only after the removal that the SD card was stolen.
             Err(Error::MemberNotFound) if self.stolen && api.member.was_removed(id) => {
                 api.member.members(true).await?
             }
@@ -66,7 +66,8 @@ impl Serve for rpc::MemberEndRequest {
     }
 }
 
-/// The card of a voter has the CA key. Returns the accesses whose clients know the boards by that CA.
+/// Requests a new HTTPS CA, because a stolen voter's SD card holds the CA key.
+/// Returns the names of the access tokens, whose clients trust the old CA.
 async fn replace_ca(api: &Api) -> Result<Vec<String>, Fault> {
     if api.member.want_https_ca().await.map_err(Refusal::of_write)? {
         Ok(api.member.accesses().await?.into_iter().map(|access| access.name).collect())
@@ -76,7 +77,7 @@ async fn replace_ca(api: &Api) -> Result<Vec<String>, Fault> {
 }
 
 impl Serve for rpc::MemberUpdateRequest {
-    /// Unlike etcd, which stops for good after a URL that cannot be parsed, this checks the URLs.
+    /// Validates the URLs first. etcd does not, and stops permanently after a URL that it cannot parse.
     async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberUpdateResponse, Fault> {
         let updated = api.member.member_update(NodeId(self.id), peer_urls(&self.peer_urls)?).await;
         let members = members(updated.map_err(Refusal::of_write)?);
@@ -125,7 +126,7 @@ impl Serve for rpc::ClusterSettingsRequest {
 }
 
 impl Serve for rpc::ClusterSetRequest {
-    /// Settings that are not given stay as they are.
+    /// Changes only the settings that the request specifies.
     async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ClusterSettingsResponse, Fault> {
         let given = |number: u32| (number > 0).then_some(number);
         let change = ClusterSettingsChange {
@@ -188,7 +189,7 @@ impl Serve for rpc::ClusterPositionsRequest {
     }
 }
 
-/// Headers of these calls have no revision.
+/// Returns the response header for the RPCs in this file. It has no revision.
 fn header(api: &Api) -> Option<rpc::ResponseHeader> {
     Some(api.header_at(Revision(0)))
 }
@@ -207,7 +208,7 @@ fn member(info: MemberInfo) -> rpc::Member {
     }
 }
 
-/// In order and without surrounding blanks, as etcd stores them.
+/// Validates peer URLs, and returns them trimmed and sorted, as etcd stores them.
 fn peer_urls(given: &[String]) -> Result<Vec<String>, Refusal> {
     let mut urls: Vec<String> = given.iter().map(|url| url.trim().to_owned()).collect();
     urls.sort();
@@ -218,7 +219,7 @@ fn peer_urls(given: &[String]) -> Result<Vec<String>, Refusal> {
     }
 }
 
-/// `http://host:port` without a path. etcd also accepts unix sockets; no member here could reach them.
+/// Accepts `http://host:port` without a path. etcd also accepts Unix sockets, but Solder's members cannot use them.
 fn is_peer_url(url: &str) -> bool {
     !url.ends_with('/') && member::is_peer_url(url)
 }

@@ -83,8 +83,8 @@ pub(in crate::api) fn delete_range(request: rpc::DeleteRangeRequest) -> DeleteRa
     DeleteRangeRequest { range: KeyRange::new(request.key, request.range_end), prev_kv: request.prev_kv }
 }
 
-/// Errors: `KeyNotFound` for an empty operation, as in etcd; `TooManyOps`; and errors of a comparison or operation before
-/// these, since etcd reports the first one.
+/// Converts and validates a transaction. Like etcd, it reports the first error in the request: `TooManyOps`, an invalid
+/// comparison or operation, or `KeyNotFound` for an empty operation.
 pub(in crate::api) fn txn(request: rpc::TxnRequest, ops_max: usize) -> Result<TxnRequest, Error> {
     let widest = request.compare.len().max(request.success.len()).max(request.failure.len());
     // A nested transaction may use the operations that its parent has left.
@@ -114,7 +114,8 @@ fn txn_op(op: RequestOp, ops_max: usize) -> Result<TxnOp, Error> {
     Ok(op)
 }
 
-/// The target says what is compared. An operand of another kind counts as missing, and a missing one as zero.
+/// Converts a comparison. The target selects the field to compare. An operand that is missing, or that belongs to
+/// another target, counts as zero.
 fn compare(compare: rpc::Compare) -> Compare {
     let operand = compare.operand;
     let value = match (compare.target, operand) {
@@ -143,7 +144,7 @@ fn compare(compare: rpc::Compare) -> Compare {
     Compare { range: KeyRange::new(compare.key, compare.range_end), result, value }
 }
 
-/// `None`: there is no such alarm.
+/// Returns `None` if the alarm type is unset or unknown.
 pub(in crate::api) fn alarm_kind(alarm: rpc::AlarmType) -> Option<AlarmKind> {
     match alarm {
         rpc::AlarmType::NoSpace => Some(AlarmKind::NoSpace),

@@ -1,4 +1,4 @@
-//! Counts calls by their result, and promotions, for the metrics.
+//! Counters for `/metrics`: RPCs by method and result, and learner promotions.
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,7 +13,7 @@ use crate::{
 
 #[derive(Default)]
 pub(in crate::api) struct Counters {
-    /// The kind of each method, and how many calls have begun.
+    /// The gRPC type of each method, and the number of calls that have started.
     pub(in crate::api) started: RefCell<BTreeMap<Method, (&'static str, u64)>>,
     pub(in crate::api) handled: RefCell<BTreeMap<Ended, (&'static str, u64)>>,
     /// Learners that were promoted by a call to this member.
@@ -43,7 +43,7 @@ impl Counters {
     }
 }
 
-/// A call that has started. It is counted as handled when this is dropped, so that dashboards can tell how many there are now.
+/// A call in progress. Dropping it counts the call as handled, so dashboards can compute the number of open calls.
 pub(in crate::api) struct Running<'a> {
     counters: &'a Counters,
     target: Target,
@@ -64,7 +64,7 @@ impl Drop for Running<'_> {
     }
 }
 
-/// As the metrics of gRPC call it.
+/// Returns the value of the `grpc_type` metric label.
 fn name(kind: Kind) -> &'static str {
     match kind {
         Kind::Read | Kind::Write => "unary",

@@ -1,4 +1,5 @@
-//! Elections.
+//! RPC handlers for etcd's election service: campaign, proclaim, resign, leader and observe.
+//! These are elections among clients, not Raft elections. The algorithm is in `recipes`.
 
 use std::collections::VecDeque;
 
@@ -27,10 +28,11 @@ impl ServeInto for rpc::CampaignRequest {
         turn::needs(&self.name, self.lease)
     }
 
-    /// Answers when the client leads. As in etcd, the header is that of the candidacy, not of the victory.
+    /// Responds when the client becomes the leader. As in etcd, the header has the revision at which the client entered
+    /// the election, not the revision at which it won.
     async fn serve(self, api: &Api, _: &Caller, answer: &mut Answer<'_, '_>) -> Result<(), Fault> {
         let (name, turn) = Box::pin(stand(api, self)).await?;
-        // The value is written, and the wait may be long.
+        // Release the request's memory share: the value is stored, and the wait may be long.
         answer.keep(None);
         turn.wait(Refusal::candidate_gone(), answer).await?;
         let place = &turn.place;
@@ -41,19 +43,19 @@ impl ServeInto for rpc::CampaignRequest {
     }
 }
 
-/// Takes a place in the queue of candidates, or changes the value of the one that the lease has.
+/// Adds the client to the queue of candidates. If its lease is already in the queue, updates the value instead.
 async fn stand(api: &Api, request: rpc::CampaignRequest) -> Result<(Bytes, Turn<'_>), Fault> {
     let rpc::CampaignRequest { name, lease, value } = request;
     check_size(api, &name, &value)?;
     let mut turn = api.queue(&name, lease, value.clone()).await?;
-    // Taken, because the value may be large, and the wait long.
+    // `take` frees the old value, which may be large, before the long wait.
     if turn.place.found.take().is_some_and(|found| found != value) {
         change(api, &turn.place.key, turn.place.created, turn.lease, value).await?;
     }
     Ok((name, turn))
 }
 
-/// What the holder of a leader's key needs: the key is compared, and written.
+/// Returns the permissions needed to use a leader key: read, for the comparison, and write.
 fn needs_of_leader(leader: Option<&LeaderKey>) -> Needs {
     let key = KeyRange::single(leader.map(|leader| leader.key.clone()).unwrap_or_default());
     Needs::of(Need::Read(key.clone())).and(Need::Write(key))
@@ -146,19 +148,20 @@ impl ServeStream for rpc::LeaderRequest {
     }
 }
 
-/// Follows an election.
+/// Follows the leader of one election for an `Observe` stream.
 struct Observer<'a> {
     api: &'a Api,
     name: Bytes,
-    /// Changes of all candidates.
+    /// Watches the keys of all candidates.
     stream: WatchStream,
     state: State,
-    /// Values of leaders that are still to be sent, each with the revision for the header.
+    /// Leader records that are waiting to be sent, each with the revision for the response header.
     news: VecDeque<(RevRecord, Revision)>,
 }
 
 enum State {
-    /// The leader has to be looked up. `here`: this board's own store knows that the last one is gone.
+    /// The leader has to be looked up. If `here` is set, a serializable read is enough, because the local store has
+    /// already applied the deletion of the previous leader.
     Unknown { here: bool },
     /// The leader's key, if there is a leader, as of this revision.
     Known { leader: Option<Bytes>, at: Revision },
@@ -179,13 +182,13 @@ impl Observer<'_> {
         Ok(observer)
     }
 
-    /// Before the leader is looked up, so that no later change is missed.
+    /// Starts the watch. Call it before looking up the leader, so that no later change is missed.
     fn watch(&mut self) -> Result<(), Error> {
         let request = WatchRequest { range: recipes::below(&self.name), ..WatchRequest::default() };
         self.stream.create(CANDIDATES, request)
     }
 
-    /// The next value of a leader. Cancel-safe.
+    /// Waits for the next leader, or the next value of the current leader. Cancel-safe.
     async fn next(&mut self, room: &Room) -> Result<(RevRecord, Revision), Error> {
         loop {
             if let Some(told) = self.news.pop_front() {
@@ -227,7 +230,7 @@ impl Observer<'_> {
             self.state = State::Unknown { here: true };
             return;
         }
-        // Where there was no key, the first new one leads.
+        // If there was no candidate, the first new key becomes the leader.
         *leader = Some(record.key.clone());
         self.news.push_back((record.clone(), revision));
     }

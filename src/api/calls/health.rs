@@ -1,4 +1,5 @@
-//! gRPC's own service for load balancers and probes. As in etcd, a server that answers is healthy; `/readyz` says more.
+//! The standard gRPC health service, for load balancers and probes. As in etcd, a server that responds counts as
+//! healthy. `/readyz` runs more thorough checks.
 
 use super::{Api, Caller, Code, Fault, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream};
 use crate::rpc::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
@@ -7,7 +8,7 @@ fn needs() -> Needs {
     Needs::of(Need::Known).for_users(OfUsers::Nothing)
 }
 
-/// The whole server has the empty name, and there is no other.
+/// The empty service name means the whole server. No other name is known.
 fn status(request: &HealthCheckRequest) -> ServingStatus {
     if request.service.is_empty() { ServingStatus::Serving } else { ServingStatus::ServiceUnknown }
 }
@@ -30,7 +31,7 @@ impl ServeStream for HealthCheckRequest {
         needs()
     }
 
-    /// The status never changes as long as there is an answer.
+    /// Sends the status once, because it never changes while the server responds.
     async fn serve(_: &Api, _: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
         let request = lines.only_request().await?;
         lines.respond(HealthCheckResponse { status: status(&request) }).await?;

@@ -1,4 +1,4 @@
-//! Invitations to join the cluster.
+//! RPC handlers that create, list and revoke invitations to join the cluster.
 
 use super::{Api, Caller, Code, Fault, Refusal, Serve};
 use crate::{
@@ -42,7 +42,7 @@ impl Serve for rpc::InviteRevokeRequest {
     }
 }
 
-/// Ends all invitations, and returns their ids.
+/// Revokes all invitations and returns their IDs.
 pub(in crate::api) async fn end_all(api: &Api, why: &str) -> Result<Vec<String>, Refusal> {
     let mut ended = Vec::new();
     for Invitee { id, .. } in api.member.invitations().await? {

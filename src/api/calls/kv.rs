@@ -1,6 +1,7 @@
-//! Keys: range, put, deleterange, txn, compaction.
+//! RPC handlers for etcd's KV service: range, put, delete range, transaction and compaction.
 //!
-//! Nothing that can be as large as the store is held in memory: rows are read in slices and written as they arrive.
+//! A response can be as large as the store, so it is never held in memory whole. The handlers read rows in slices and
+//! send each slice as it arrives.
 
 use super::{Answer, Api, Caller, Fault, Need, Needs, OfUsers, Refusal, Serve, ServeInto, convert};
 use crate::{
@@ -82,7 +83,8 @@ impl ServeInto for rpc::DeleteRangeRequest {
 }
 
 impl ServeInto for rpc::TxnRequest {
-    /// All that it might do, whichever way its comparisons end. Without any operation, it still tells the revision.
+    /// Requires the permissions for both branches, whatever the comparisons yield. An empty transaction still needs a
+    /// valid credential, because its response reveals the revision.
     fn needs(&self) -> Needs {
         let compared = self.compare.iter().map(|compare| Needs::read(&compare.key, &compare.range_end));
         let done = self.success.iter().chain(&self.failure).map(|op| match op {
@@ -118,7 +120,8 @@ impl Serve for rpc::CompactionRequest {
     }
 }
 
-/// The fields after the header of a response that can contain rows. It is written as JSON here, and as protobuf in `rows`.
+/// The fields after the header of a response that can contain rows. This file encodes them as JSON, and `rows` encodes
+/// them as protobuf.
 pub(super) enum Body<'a> {
     Range(Box<RangeReader>),
     /// Where to read the previous value, if the client asked for it.

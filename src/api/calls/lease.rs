@@ -1,4 +1,4 @@
-//! Leases.
+//! RPC handlers for etcd's lease service: grant, revoke, keep-alive, time to live and list.
 
 use futures_lite::future;
 

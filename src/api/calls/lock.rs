@@ -1,4 +1,4 @@
-//! Locks.
+//! RPC handlers for etcd's lock service. The algorithm is in `recipes`.
 
 use super::{Answer, Api, Caller, Fault, Need, Needs, Refusal, Serve, ServeInto, turn};
 use crate::{
@@ -11,10 +11,10 @@ impl ServeInto for rpc::LockRequest {
         turn::needs(&self.name, self.lease)
     }
 
-    /// Answers when the client has the lock.
+    /// Responds when the client has acquired the lock.
     async fn serve(self, api: &Api, _: &Caller, answer: &mut Answer<'_, '_>) -> Result<(), Fault> {
         answer.keep(None);
-        // Boxed, so that it takes no memory while this waits.
+        // Boxed, so that this future's memory is freed before the wait.
         let turn = Box::pin(api.queue(&self.name, self.lease, Bytes::new())).await?;
         let revision = turn.wait(Refusal::SESSION_EXPIRED, answer).await?;
         let (header, key) = (Some(api.header_at(revision)), turn.place.key.clone());

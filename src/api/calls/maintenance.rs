@@ -1,4 +1,4 @@
-//! Maintenance: status, alarms, hashes, defragmentation, snapshots.
+//! RPC handlers for etcd's maintenance service: status, alarms, hashes, defragmentation and snapshots.
 
 use std::{cell::RefCell, collections::VecDeque};
 
@@ -23,7 +23,7 @@ impl Serve for rpc::StatusRequest {
 
     async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::StatusResponse, Fault> {
         let (status, conditions) = (api.member.status().await?, api.member.conditions());
-        // A single member prints what etcd prints, which has the alarms in `errors`.
+        // A single-member cluster reports exactly what etcd does: alarms appear in `errors`, not in the notes.
         let is_alarm = |one: &rpc::Condition| one.is(ALARM_NOSPACE) || one.is(ALARM_CORRUPT);
         let notes = conditions.iter().filter(|one| !(is_alarm(one) && api.member.is_alone()));
         Ok(rpc::StatusResponse {
@@ -53,7 +53,7 @@ impl Serve for rpc::ConditionsRequest {
     }
 }
 
-/// The alarms exactly as etcd formats them, including the blank at the end: tools search for this text.
+/// Formats the alarms exactly as etcd does, including the trailing space, because tools search for this text.
 fn errors(status: &Status) -> Vec<String> {
     let no_leader = status.leader.is_none().then(|| Error::NoLeader.to_string());
     let alarms = status.alarms.iter().map(|&(member, kind)| {
@@ -132,15 +132,15 @@ impl Serve for rpc::HashKVRequest {
     }
 }
 
-/// For a store without keys, etcd's hash is the CRC-32C of its table's name, "key". Members compare 0, which the JSON form
-/// would leave out.
+/// Returns the hash to report to clients. For an empty store, etcd reports the CRC-32C of its table name, "key".
+/// Solder's members use 0 among themselves, but the JSON encoding would omit a 0.
 fn told(hash: u32) -> u32 {
     const OF_NO_KEYS: u32 = 1_084_519_789;
     if hash == 0 { OF_NO_KEYS } else { hash }
 }
 
-/// The last hashes that were asked for. The hash of a revision never changes, so a client that compares members still gets it
-/// if one of them has compacted in between. etcd keeps as many.
+/// A cache of the most recently requested hashes, the same size as etcd's. The hash of a revision never changes, so a
+/// client that compares members still gets the hash from a member that has compacted in the meantime.
 #[derive(Default)]
 pub(in crate::api) struct Hashes(RefCell<VecDeque<HashAt>>);
 
@@ -169,7 +169,7 @@ impl Serve for rpc::MoveLeaderRequest {
     }
 }
 
-/// There is no older data format to go back to: the request is validated as in etcd, and nothing is done.
+/// Validates the request as etcd does, but never downgrades: there is no older data format to return to.
 impl Serve for rpc::DowngradeRequest {
     async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::DowngradeResponse, Fault> {
         if self.action == DowngradeAction::Cancel {
@@ -192,7 +192,7 @@ impl ServeStream for rpc::FullSnapshotRequest {
         Needs::of(Need::Everything).for_users(OfUsers::RoleRoot).unmapped()
     }
 
-    /// Sends the whole store in pieces, and the SHA-256 of all of them as the last one.
+    /// Streams the whole store in chunks. The last chunk is the SHA-256 of all the others.
     async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
         let request: Self = lines.only_request().await?;
         api.check(caller, || request.needs()).await?;
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(hashes.find(Revision(0)), None);
         assert_eq!(hashes.find(Revision(1)), None);
         assert_eq!(hashes.find(Revision(2)), Some(at(2)));
-        // A newer look at the same revision replaces the older one.
+        // A newer hash of the same revision replaces the older entry.
         let newer = HashAt { compact_revision: Revision(5), ..at(11) };
         hashes.keep(newer);
         assert_eq!(hashes.find(Revision(11)), Some(newer));

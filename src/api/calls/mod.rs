@@ -1,12 +1,12 @@
-//! etcd's calls, and those of Solder that have the same form. A call is declared once:
+//! The RPCs ("calls"): etcd's v3 API, and Solder's extensions in the same style. Each call is declared in three parts:
 //!
 //! ```text
-//!   rpc::calls!    its path and etcd's names, its request and response; clients read them, too
-//!   impl Serve     what a request needs, and how it is served
-//!   CALLS          a row, from which come routing, rights, metrics and the tables of the tests
+//!   rpc::calls!    the path, etcd's service and method names, the request and response types; shared with clients
+//!   impl Serve     the permissions that a request needs, and the handler
+//!   CALLS          one row, which drives routing, authorization, metrics and the tests' tables
 //! ```
 //!
-//! No handler knows how its request came and how its response goes: as JSON over HTTP, by WebSocket, or by gRPC.
+//! Handlers do not depend on the transport, which can be JSON over HTTP, WebSocket or gRPC.
 
 mod access;
 mod cluster;
@@ -48,9 +48,9 @@ use crate::{
     rpc::{self, Call, StreamCall, Target},
 };
 
-/// A call, as the server sees it.
+/// The handler of a unary call.
 trait Serve: Call {
-    /// Unless a call says something else, only operators may make it.
+    /// The permissions that the request needs. By default, only operators may make a call.
     fn needs(&self) -> Needs {
         Needs::manage()
     }
@@ -58,34 +58,35 @@ trait Serve: Call {
     async fn serve(self, api: &Api, caller: &Caller) -> Result<Self::Response, Fault>;
 }
 
-/// A call that writes its response itself: a large one in parts, or one that the client may have to wait for.
+/// The handler of a unary call that writes its own response, because the response is large or involves a long wait.
 trait ServeInto: Call {
     fn needs(&self) -> Needs;
 
     async fn serve(self, api: &Api, caller: &Caller, answer: &mut Answer<'_, '_>) -> Result<(), Fault>;
 }
 
-/// A call with a stream of responses.
+/// The handler of a call with a stream of responses.
 trait ServeStream: StreamCall + 'static {
     fn needs(&self) -> Needs;
 
-    /// A refusal is sent to the client and ends the stream.
+    /// If this returns a `Refusal`, the caller sends it to the client and ends the stream.
     async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault>;
 }
 
-/// A call as its path leads to it.
+/// One entry of the routing table `CALLS`.
 pub(in crate::api) struct Row {
     pub(in crate::api) target: Target,
-    /// The same call under a path of earlier versions of etcd.
+    /// An alias for the call's path, from earlier versions of etcd.
     old_path: Option<&'static str>,
     server: Server,
-    /// What a request without any field needs.
+    /// Returns the permissions that an empty request needs.
     needs: fn() -> Needs,
-    /// A learner serves it, too: its data may be old.
+    /// A learner also serves this call, although its data may be stale.
     suits_learners: bool,
-    /// Its rights are looked at once. What it writes is checked again when it is applied.
+    /// Permissions are checked once at the start, not for as long as the call runs. Writes are checked again on apply.
     is_decided_once: bool,
-    /// It waits for its turn, and ends by itself: the next one must not wait for a client that is gone.
+    /// The call waits in a lock or election queue and handles its own timeout. It has to leave the queue, so that the
+    /// next waiter is not blocked by a client that has given up.
     is_turn: bool,
 }
 
@@ -98,7 +99,7 @@ enum Server {
 type Unary = for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Answer<'_, '_>) -> Serving<'a>;
 type Stream = for<'a> fn(&'a Api, &'a Caller, &'a mut Lines<'_, '_>) -> Serving<'a>;
 
-/// Each call has a future of its own size, so that a small one takes little memory.
+/// Boxed, so that each call allocates only the size of its own future and small calls use little memory.
 type Serving<'a> = Pin<Box<dyn Future<Output = Result<(), Fault>> + 'a>>;
 
 const fn unary<C: Serve>() -> Row {
@@ -128,7 +129,7 @@ impl Row {
         Row { suits_learners: true, ..self }
     }
 
-    /// It may last long, and the client may lose the right to it meanwhile.
+    /// Marks a call that may run for a long time, during which the client may lose its permission.
     const fn waits(self) -> Row {
         Row { is_decided_once: false, ..self }
     }
@@ -145,14 +146,14 @@ impl Row {
         self.is_turn || matches!(self.server, Server::Stream(_))
     }
 
-    /// Can a request of this type be sent to it?
+    /// Returns whether this row handles requests of type `C`.
     pub(in crate::api) fn takes<C: Call>(&self) -> bool {
         self.target == C::TARGET
     }
 }
 
 static CALLS: &[Row] = &[
-    // It waits until this member knows everything that was acknowledged before.
+    // A linearizable read waits until this member has applied all acknowledged writes.
     into::<rpc::RangeRequest>().on_learners().waits(),
     into::<rpc::PutRequest>(),
     into::<rpc::DeleteRangeRequest>(),
@@ -223,17 +224,17 @@ pub(in crate::api) fn find(path: &str) -> Option<&'static Row> {
     CALLS.iter().find(|row| row.target.path == path || row.old_path == Some(path))
 }
 
-/// The call with a path such as `/etcdserverpb.KV/Range`.
+/// Finds a call by its gRPC path, such as `/etcdserverpb.KV/Range`.
 pub(in crate::api) fn find_method(path: &str) -> Option<&'static Row> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     CALLS.iter().find(|row| row.target.method == method && row.target.service == service)
 }
 
-/// A call, for tests and documentation.
+/// Describes a call, for tests and documentation.
 pub struct Declared {
     pub target: Target,
     pub old_path: Option<&'static str>,
-    /// What a request without any field needs: of accesses, and of users.
+    /// The permissions that an empty request needs, for access tokens and for users.
     pub needs: String,
 }
 

@@ -1,6 +1,8 @@
-//! Responses with rows for clients of gRPC. The length of a message stands before it, and the lengths of those within it, too. So a
-//! response is planned first. Small ones are made whole by it. The rows of large ones are only measured, and read again when it is their
-//! turn to be sent: no response that can be as large as the store is in memory.
+//! Encodes gRPC responses that contain rows, without holding a large response in memory.
+//!
+//! In protobuf, every message and nested message is preceded by its length, so encoding takes two passes. The first
+//! pass builds a `Plan`: it encodes small results completely, and only measures large ones. The second pass sends the
+//! plan, and reads the rows of large results again as it reaches them.
 
 use super::{Api, Fault, convert, kv::Body};
 use crate::{
@@ -12,33 +14,34 @@ use crate::{
     types::{KeyRev, TxnPart},
 };
 
-/// Rows up to this size are not read again, and parts up to this size are sent together.
+/// Rows up to this size are encoded in the first pass, and encoded parts up to this size are merged.
 const WHOLE_BYTES: usize = 16 << 10;
 
 /// The fields of a message, in the order in which they are sent.
 pub(super) struct Plan {
     pieces: Vec<Piece>,
-    /// Without the prefix of a whole response.
+    /// The encoded size, excluding the gRPC message prefix.
     bytes: usize,
-    /// Rows up to this size are made at once.
+    /// Rows up to this size are encoded in the first pass.
     whole_bytes: usize,
 }
 
 enum Piece {
     Bytes(Vec<u8>),
-    /// Rows that are read again, each as a field with this number. Until then, their reader keeps them from being compacted.
+    /// Rows to read again and encode with this field number. Until then, the reader protects them from compaction.
     Rows(u32, Box<RangeReader>),
     Row(u32, KeyRev),
 }
 
 impl Plan {
-    /// A response, which begins with its header.
+    /// Starts the plan of a response with its header.
     pub(super) fn response(header: rpc::ResponseHeader) -> Plan {
         let pieces = vec![Piece::Bytes(Grpc::begin(0))];
         Plan { pieces, bytes: 0, whole_bytes: usize::MAX }.with(header)
     }
 
-    /// A message within this one. Its rows have no share of memory, so all of them together must be small to be kept.
+    /// Starts the plan of a nested message. Its rows have no share of the memory budget, so they are encoded in the
+    /// first pass only while their total size is small.
     fn inner(&self) -> Plan {
         let whole_bytes = self.whole_bytes.min(WHOLE_BYTES).saturating_sub(self.bytes);
         Plan { pieces: Vec::new(), bytes: 0, whole_bytes }
@@ -78,7 +81,7 @@ impl Plan {
         self.bytes += message.bytes;
     }
 
-    /// Appends the fields after the header. Returns the memory share of a range whose rows were encoded immediately.
+    /// Appends the fields after the header. Returns the memory share of a range that was encoded in the first pass.
     pub(super) async fn body(&mut self, api: &Api, body: Body<'_>) -> Result<Option<Share>, Fault> {
         match body {
             Body::Range(reader) => {
@@ -156,7 +159,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Sends a response. Nothing may be kept for it that others wait for.
+    /// Sends the response. While it waits, it must not hold a resource that other requests are waiting for.
     pub(super) async fn send(mut self, api: &Api, grpc: &mut Grpc<'_>) -> Result<(), Fault> {
         if let Some(Piece::Bytes(begun)) = self.pieces.first_mut() {
             Grpc::announce(begun, self.bytes);
@@ -164,7 +167,7 @@ impl Plan {
         let mut out = Writer::default();
         for piece in self.pieces {
             match piece {
-                // The first one, which begins with the prefix.
+                // The first piece starts with the gRPC message prefix.
                 Piece::Bytes(bytes) if out.out.is_empty() => out = Writer::after(bytes),
                 Piece::Bytes(bytes) => out.out.extend_from_slice(&bytes),
                 Piece::Row(field, at) => {

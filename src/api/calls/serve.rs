@@ -1,4 +1,5 @@
-//! From the bytes of a request to those of its response, for all calls alike.
+//! The steps that all RPCs share on every transport: read and decode the request, authorize it, run the handler,
+//! count the result, and send the response or error.
 
 use futures_lite::future;
 
@@ -23,7 +24,7 @@ pub(super) fn unary<'a, C: Serve>(
 ) -> Serving<'a> {
     Box::pin(async move {
         let request: C = answer.request(&body)?;
-        // The call may have to wait.
+        // Free the body now, because the call may wait for a long time.
         drop(body);
         let served = async {
             api.check(caller, || request.needs()).await?;
@@ -51,7 +52,7 @@ pub(super) fn into<'a, C: ServeInto>(
     })
 }
 
-/// Locks and elections have codes of their own.
+/// Maps the error codes of the lock and election services, which differ from the other services in etcd.
 fn as_in_etcd<C: Call>(fault: Fault) -> Fault {
     match C::TARGET.service {
         service::LOCK | service::ELECTION => fault.map(Refusal::of_recipe),
@@ -59,7 +60,7 @@ fn as_in_etcd<C: Call>(fault: Fault) -> Fault {
     }
 }
 
-/// A request whose head was read.
+/// A request whose headers have been read.
 struct Request<'a> {
     api: &'a Api,
     row: &'static Row,
@@ -84,7 +85,7 @@ impl Api {
             Err(refusal) => return refuse(exchange, &refusal).await,
         };
         let request = Request { api: self, row, caller, ending, running: self.counters.start(row.target) };
-        // Boxed, so that an idle connection has no memory for them.
+        // Boxed, so that an idle connection does not reserve memory for these futures.
         if is_socket {
             Box::pin(request.by_socket(exchange)).await
         } else {
@@ -92,7 +93,7 @@ impl Api {
         }
     }
 
-    /// A call by gRPC.
+    /// Serves a call over gRPC.
     #[cfg(feature = "grpc")]
     pub(in crate::api) async fn call_by_grpc(
         &self,
@@ -110,7 +111,7 @@ impl Api {
             request.running.end(refusal.code);
             return grpc.end(Err(&refusal));
         }
-        // Boxed, so that a watch has no memory for what answers a put.
+        // Boxed, so that a long-lived watch does not reserve memory for the unary future.
         match row.server {
             Server::Unary(serve) => Box::pin(request.by_grpc(serve, grpc)).await,
             Server::Stream(serve) => {
@@ -145,7 +146,7 @@ impl Request<'_> {
         match (self.row.server, body) {
             (Server::Unary(serve), Ok(body)) => self.answer(serve, body, Answer::http(exchange)).await,
             (Server::Stream(serve), Ok(body)) => {
-                // A stream may last for ever, and its requests are soon read.
+                // Release the body's memory share: the requests are decoded soon, but the stream may last forever.
                 exchange.keep(None);
                 self.stream(serve, Lines::http(exchange, body)).await
             }
@@ -180,7 +181,7 @@ impl Request<'_> {
                 self.running.end(Refusal::STOPPED.code);
                 grpc.end(Err(&Refusal::STOPPED))
             }
-            // A request without a message is one without any field.
+            // Treat a missing message as an empty request.
             Ok(body) => self.answer(serve, body.unwrap_or_default(), Answer::grpc(grpc)).await,
             Err(Fault::Refused(refusal)) => {
                 self.running.end(refusal.code);
@@ -199,7 +200,7 @@ impl Request<'_> {
         }
     }
 
-    /// A learner's data may be old, so no client should depend on it.
+    /// Rejects calls that a learner does not serve. Its data may be stale, so clients should not depend on it.
     fn check_learner(&self) -> Result<(), Error> {
         let is_refused = !self.row.suits_learners && self.api.member.only_listens();
         if is_refused { Err(Error::IsLearner) } else { Ok(()) }

@@ -1,11 +1,11 @@
-//! The size of a request as etcd counts it: the bytes of its message, without JSON and base64.
+//! Enforces the request size limit the way etcd does: on the protobuf size, without the overhead of JSON and base64.
 
 use crate::types::{Command, CompareValue, Error, PutRequest, TxnOp, TxnRequest};
 
-/// The tags, lengths and numbers of one operation.
+/// An estimate for the tags, lengths and integers of one operation.
 const OVERHEAD_BYTES: usize = 16;
 
-/// Errors: `RequestTooLarge` for a command that etcd would not propose.
+/// Returns `RequestTooLarge` for a command that etcd would not propose.
 pub(in crate::api) fn check(command: &Command, bytes_max: usize) -> Result<(), Error> {
     if OVERHEAD_BYTES + command_bytes(command) > bytes_max { Err(Error::RequestTooLarge) } else { Ok(()) }
 }

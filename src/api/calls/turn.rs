@@ -1,4 +1,5 @@
-//! Waits for a turn in a queue of keys: what a lock and a campaign have in common.
+//! The code that `Lock` and `Campaign` share: join a queue of keys, wait to reach its front (the client's "turn"), and
+//! clean up if the client gives up.
 
 use std::cell::Cell;
 
@@ -12,21 +13,21 @@ use crate::{
     types::{Bytes, LeaseId, Revision},
 };
 
-/// The lease that a client without one gets, as in etcd. It is not kept alive.
+/// The TTL of the lease that is granted if the client supplies none, as in etcd. The server does not renew it.
 const TTL_S: i64 = 60;
 
-/// The most calls that wait at a time. Each holds a connection, two watches and its own state: 5 KB. Each end of a turn reads the
-/// rows of a name's queue, which takes a small board longer the longer the queue is.
+/// The maximum number of waiting calls. Each one holds a connection, two watches and its own state: 5 KB. Every
+/// handover also reads the rows of the queue, which is slow on a small board if the queue is long.
 const WAITING_MAX: usize = 1024;
 
-/// The calls that wait.
+/// Counts the calls that are waiting for a lock or an election.
 #[derive(Default)]
 pub(in crate::api) struct Turns(Cell<usize>);
 
 struct Waiting<'a>(&'a Cell<usize>);
 
 impl Turns {
-    /// `None`: too many calls wait.
+    /// Registers a waiting call. Returns `None` if the limit is reached.
     fn wait(&self) -> Option<Waiting<'_>> {
         let has_room = self.0.get() < WAITING_MAX;
         has_room.then(|| {
@@ -42,18 +43,18 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// What a place in a queue needs: the keys below the name are compared, and one of them is written.
+/// Returns the permissions needed to join a queue: its keys are compared, and one of them is written.
 pub(super) fn needs(name: &[u8], lease: i64) -> Needs {
     let keys = recipes::below(name);
     Needs::of(Need::Read(keys.clone())).and(Need::Write(keys)).with_lease(lease, true).taking_room()
 }
 
-/// A client's place in a queue.
+/// A client's entry in a lock or election queue.
 pub(in crate::api) struct Turn<'a> {
     api: &'a Api,
     pub(in crate::api) place: Place,
     pub(in crate::api) lease: LeaseId,
-    /// The client does not know the lease, so it is of no use if the call fails.
+    /// The server granted the lease. If the call fails, the client never learns its ID, so the server revokes it.
     is_own_lease: bool,
 }
 
@@ -61,12 +62,12 @@ pub(in crate::api) struct Turn<'a> {
 enum Outcome {
     Turn(Result<Revision, Gone>),
     Ended(End),
-    /// By the client's own headers.
+    /// The client's timeout expired, or the client requires a leader and there is none.
     Over(Refusal),
 }
 
 impl Api {
-    /// Takes a place in the queue of `name`. `lease` 0: the place gets one.
+    /// Joins the queue of `name`. If `lease` is 0, grants a new lease for the entry.
     pub(in crate::api) async fn queue(
         &self,
         name: &[u8],
@@ -98,7 +99,8 @@ impl Api {
 }
 
 impl Turn<'_> {
-    /// Waits for the turn. `gone`: the answer if the key is gone before. Returns the revision for the header.
+    /// Waits until this entry is first in the queue, and returns the revision for the response header.
+    /// `gone` is the error to return if the entry's key is deleted before then.
     pub(in crate::api) async fn wait(
         &self,
         gone: Refusal,
@@ -126,10 +128,10 @@ impl Turn<'_> {
             Outcome::Turn(Ok(revision)) => Ok(revision),
             Outcome::Turn(Err(Gone::Key)) => Err(gone.into()),
             Outcome::Turn(Err(Gone::Error(error))) => Err(error.into()),
-            // The client may ask another member with the same lease, and keeps its place.
+            // Keep the entry, so that the client can retry on another member with the same lease and keep its position.
             Outcome::Ended(End::Server) => Err(Refusal::STOPPED.into()),
             Outcome::Over(refusal) => {
-                // Without a leader, nothing can be given up.
+                // Leaving the queue is a write, which needs a leader.
                 if self.api.member.has_leader() {
                     Box::pin(self.leave()).await;
                 }
@@ -150,7 +152,7 @@ impl Turn<'_> {
         or(turn, or(ended, over)).await
     }
 
-    /// The others need not wait until the lease ends.
+    /// Leaves the queue, so that later waiters do not have to wait for the lease to expire.
     async fn leave(&self) {
         if let Err(error) = self.place.leave().await {
             log::debug!("a key of a client that no longer waits stays until its lease ends: {error}");

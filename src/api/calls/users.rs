@@ -1,6 +1,7 @@
-//! Users, roles and logins: the calls below /v3/auth/.
+//! RPC handlers for users, roles and logins, under `/v3/auth/`.
 //!
-//! Enabling authentication ends the invitations made before: their URLs would admit boards, which hold all data.
+//! Enabling authentication revokes all existing invitations. Otherwise their URLs could still be used to add a board,
+//! and every board holds all data.
 
 use super::{Api, Caller, Fault, Need, Needs, OfUsers, Refusal, Serve, invite};
 use crate::{
@@ -24,7 +25,7 @@ async fn change<C: Call>(
 impl Serve for rpc::AuthEnableRequest {
     async fn serve(self, api: &Api, _: &Caller) -> Result<AuthChangeResponse, Fault> {
         let users = api.member.newest_users().await?;
-        // If it is to be refused, the invitations stay.
+        // Try the change on a copy first, so that a rejected request does not revoke the invitations.
         let is_news = AuthState::clone(&users).apply(&AuthChange::Enable)?;
         if is_news {
             invite::end_all(api, "authentication is enabled").await?;
@@ -35,7 +36,7 @@ impl Serve for rpc::AuthEnableRequest {
                 "authentication is enabled: every client needs a credential now, commands and scripts on this board, too: `--user \
                  NAME:PASSWORD` or SOLDER_USER, or an access made by `solder access new NAME`"
             );
-            // Those that were made at the same moment.
+            // Also revoke invitations that were created concurrently.
             invite::end_all(api, "authentication is enabled").await?;
         }
         Ok(AuthChangeResponse { header: Some(api.header()) })
@@ -65,7 +66,8 @@ impl Serve for rpc::AuthenticateRequest {
         Needs::of(Need::Known).for_users(OfUsers::Nothing)
     }
 
-    /// The token of an access is its name and secret: it needs no login, but programs for etcd have no other place for them.
+    /// Also accepts the name and secret of an access token, and returns them joined as the token. An access token needs
+    /// no login, but etcd clients have no other way to pass a credential.
     async fn serve(self, api: &Api, caller: &Caller) -> Result<rpc::AuthenticateResponse, Fault> {
         let credential = Credential::of(self.name.clone(), &self.password);
         if let Some(credential) = credential.filter(|credential| api.access(credential.clone()).is_some()) {
@@ -82,7 +84,7 @@ impl Serve for rpc::AuthenticateRequest {
 
 impl Serve for rpc::AuthUserAddRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
-        // Known before the password is hashed.
+        // Check the name first, because hashing the password is slow.
         match &*self.name {
             "" => return Err(AuthError::UserNameEmpty.into()),
             name if api.member.users().users.contains_key(name) => return Err(AuthError::UserExists.into()),

@@ -1,4 +1,4 @@
-//! The JSON of etcd's v2 API, as far as discovery needs it.
+//! The JSON responses of etcd's v2 API that discovery needs.
 //!
 //! ```text
 //! {"action":"get","node":{"key":"/T/_config/size","value":"3","modifiedIndex":1,"createdIndex":1}}
@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{Node, Registry, Token};
 
-/// In the order of etcd's fields.
+/// The fields are in the same order as in etcd.
 #[derive(Serialize)]
 struct Event<'a> {
     action: &'static str,
@@ -49,7 +49,7 @@ pub(super) fn created(token: &Token, node: &Node<'_>) -> Vec<u8> {
     line(&Event { action: "create", node: entry(token, node) })
 }
 
-/// As etcd lists it: in order, and without `_config`, which is hidden.
+/// Lists a token's members as etcd does: in order, and without the hidden `_config`.
 pub(super) fn directory(token: &Token, registry: &Registry) -> Vec<u8> {
     let nodes = registry.members().map(|node| entry(token, &node)).collect();
     let (key, dir) = (format!("/{token}"), Some(true));

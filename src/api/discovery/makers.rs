@@ -1,13 +1,11 @@
-//! Limits the making of tokens: few at the same time, and few a day for each remote client, so that no client fills up the
-//! service.
+//! Rate limits for creating discovery tokens, so that no client can fill up the service.
 //!
-//! ```text
-//!   a remote client is an IPv4 address, or the first 64 bits of an IPv6 address, which one network has to itself
-//!   made |--> 20 at once, and then one every two hours: in the 7 days that tokens live, at most a tenth of all that there can be
-//! ```
+//! - Only a few tokens can be in the process of being created at a time.
+//! - A remote client can create a burst of 20 tokens, and then one every two hours. In the 7 days that a token lives,
+//!   that is at most a tenth of the total limit. Clients on this board have no rate limit.
 //!
-//! The number of remembered clients is bounded, and they are forgotten when the process ends. Clients on this board itself have
-//! no limit.
+//! A remote client is identified by its IPv4 address, or by the first 64 bits of its IPv6 address (one network). The
+//! table of clients has a bounded size and is kept only in memory.
 
 use std::{
     cell::RefCell,
@@ -20,22 +18,22 @@ use smol::lock::{Semaphore, SemaphoreGuard};
 
 use crate::{auth::network, types::limits};
 
-/// The most tokens that are being made at one time. Tokens are counted before they are made, so the limit on tokens can be
-/// exceeded by this many.
+/// The maximum number of concurrent token creations. Each one counts the existing tokens before it writes, so the total
+/// limit can be exceeded by this many.
 const AT_ONCE: usize = 16;
 
-/// There are never more tokens than this, so more clients need not be remembered.
+/// The maximum number of tracked clients. There are never more tokens than this, so more entries are not needed.
 const STRANGERS_MAX: usize = limits::DISCOVERY_TOKENS_MAX as usize;
 
 const AGAIN_AFTER: Duration = Duration::from_secs(limits::DISCOVERY_STRANGER_EVERY_S);
 
-/// After this time a client that has made all tokens at once can do so again.
+/// The time after which a client that has used its whole burst has the full burst again.
 const ALL_AFTER: Duration = AGAIN_AFTER.saturating_mul(limits::DISCOVERY_STRANGER_TOKENS_MAX);
 
-/// The limits for making tokens.
+/// Limits the concurrency and the per-client rate of token creation.
 pub(in crate::api) struct Makers {
     places: Semaphore,
-    /// For each client, when it can make the full number of tokens at once again. A client that is not in the map can do so now.
+    /// For each remote client, the time at which it has its full burst again. A client without an entry has it now.
     strangers: RefCell<BTreeMap<IpAddr, Instant>>,
 }
 
@@ -46,12 +44,12 @@ impl Default for Makers {
 }
 
 impl Makers {
-    /// `None`: too many tokens are being made at the moment.
+    /// Acquires a permit to create a token. Returns `None` if too many creations are in progress.
     pub(super) fn place(&self) -> Option<SemaphoreGuard<'_>> {
         self.places.try_acquire()
     }
 
-    /// Errors: the time after which the client may make another token.
+    /// Charges one token to a remote client. If the client is over its limit, returns how long it has to wait.
     pub(super) fn may(&self, stranger: IpAddr, now: Instant) -> Result<(), Duration> {
         let (who, mut strangers) = (network(stranger), self.strangers.borrow_mut());
         let settled = strangers.get(&who).map_or(now, |settled| (*settled).max(now));
@@ -63,7 +61,7 @@ impl Makers {
         if strangers.len() > STRANGERS_MAX {
             strangers.retain(|_, settled| *settled > now);
         }
-        // All of them have a limit, so the one that has made fewest tokens is forgotten.
+        // No entry has expired, so evict the client that has created the fewest tokens.
         if strangers.len() > STRANGERS_MAX
             && let Some(least) = strangers.iter().min_by_key(|(_, settled)| **settled).map(|(who, _)| *who)
         {

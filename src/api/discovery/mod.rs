@@ -1,5 +1,5 @@
-//! Discovery: boards that have only a URL find each other here before there is a cluster. The protocol is etcd's v2 (`etcd
-//! --discovery URL`, up to 3.6), exactly as etcd's members need it.
+//! The discovery service, where boards that share only a URL find each other before a cluster exists. It implements the
+//! part of etcd's v2 protocol that etcd members use (`etcd --discovery URL`, up to 3.6).
 //!
 //! ```text
 //!   POST /new?size=3                   tokens     a URL, http://HOST/<token>
@@ -9,14 +9,18 @@
 //!   GET  /<token>?wait=true&waitIndex  poll       waits for the next one
 //! ```
 //!
-//! A token is a few ordinary keys, named as in etcd's v3 discovery, under one lease: they all end together. It has indexes of
-//! its own: the size has index 1, the n-th member by creation has 1 + n, and `X-Etcd-Index` is that of the newest.
-//! - Members of a token are neither changed nor removed. So an index always means the same, and a client that waits for an old
-//!   one is answered at once.
-//! - A waiting client is told of new members only, each once: etcd counts every event as one more member.
-//! - The first member has index 2, and a directory always has its index: with 0 or none, etcd would wait "from now on".
+//! A token is stored as a few ordinary keys, named as in etcd's v3 discovery. They share one lease, so they expire
+//! together. Each token has its own sequence of v2 indexes: the size has index 1, and the n-th member to register has
+//! index 1 + n. `X-Etcd-Index` is the newest index.
 //!
-//! Not here: the decision which boards belong to the cluster and which came too late. Boards derive it from their order.
+//! - A token's members are never changed or removed. So an index always refers to the same entry, and a client that
+//!   waits for an old index gets an immediate response.
+//! - A waiting client receives only new members, each exactly once, because etcd counts every event as another member.
+//! - The first member has index 2, and a directory listing always includes an index. With index 0 or no index, etcd
+//!   would wait only for future changes.
+//!
+//! This module does not decide which boards form the cluster and which registered too late. The boards derive that from
+//! the order of registration.
 
 mod document;
 mod makers;
@@ -58,23 +62,23 @@ pub use self::{
     registry::{Node, Registry},
 };
 
-/// A waiting client gets an empty response after this time, as from the public service, and asks again.
+/// The long-poll timeout. As with etcd's public service, the client then gets an empty response and polls again.
 const POLL: Duration = Duration::from_secs(60);
 
-/// The largest form: each byte of its value may be escaped.
+/// The maximum size of a form body. Every byte of the value may be percent-encoded.
 const FORM_BYTES_MAX: usize = 4 * limits::DISCOVERY_VALUE_BYTES_MAX;
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Clients on other boards may make tokens, too.
+    /// Whether remote clients may also create tokens.
     pub public: bool,
-    /// Only discovery and the pages about this board are served.
+    /// Whether to serve only discovery and the monitoring endpoints.
     pub alone: bool,
-    /// The beginning of token URLs if a request has no usable `Host`.
+    /// The base of token URLs if a request has no usable `Host` header.
     pub url: String,
-    /// The most tokens at one time.
+    /// The maximum number of tokens that can exist at a time.
     pub tokens_max: u64,
-    /// How long a waiting client is kept waiting.
+    /// The long-poll timeout.
     pub poll: Duration,
 }
 
@@ -90,8 +94,11 @@ impl Default for Options {
     }
 }
 
-/// With a credential only, discovery needs all rights: its URLs are for boards, which come without one. Where there are users, a
-/// board needs none for a token that exists: to know it is credential enough.
+/// Handles a discovery request.
+///
+/// A client that has to show a credential needs full permissions, because discovery is meant for boards, which have no
+/// credential. If authentication is enabled, a board can use an existing token over plain HTTP without logging in:
+/// knowing the token is enough.
 pub(super) async fn handle(
     api: &Api,
     caller: &Caller,
@@ -169,7 +176,7 @@ async fn form(exchange: &mut Exchange<'_>) -> Result<Vec<(String, String)>, Faul
     pairs.ok_or_else(|| Kind::Form.because("the form is not well encoded").into())
 }
 
-/// Sends a response; `index` is the token's.
+/// Sends a response. `index` is the token's current index.
 async fn reply(exchange: &mut Exchange<'_>, status: u16, index: u64, body: &[u8]) -> Result<(), Closed> {
     let headers = &[("X-Etcd-Index", &*index.to_string())];
     exchange.reply(Head { status, content_type: "application/json", headers }, body).await
@@ -183,7 +190,7 @@ fn is_set(query: &Query, name: &str) -> Result<bool, Trouble> {
     }
 }
 
-/// 0: from now on.
+/// Parses `waitIndex`. 0 means to wait for the next change.
 fn wait_index(query: &Query) -> Result<u64, Trouble> {
     match query.first("waitIndex") {
         None | Some("") => Ok(0),

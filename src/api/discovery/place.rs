@@ -1,27 +1,28 @@
-//! Paths of discovery, and the keys behind them.
+//! Parses discovery URL paths, and maps them to keys in the store.
 //!
 //! ```text
 //! /new
 //! /<token>, /<token>/                 /_etcd/registry/<token>/...
 //! /<token>/_config/size               /_etcd/registry/<token>/_config/size
 //! /<token>/<id>                       /_etcd/registry/<token>/members/<id>
-//!                                     /_etcd/tokens/<token>                   a mark, to count tokens by
+//!                                     /_etcd/tokens/<token>                   a marker, used to count tokens
 //! ```
 
 use crate::types::{Bytes, KeyRange, hex};
 
 const TOKEN_DIGITS: usize = 32;
 
-/// Longer than any id of etcd, which is a 64-bit number in hexadecimal.
+/// Longer than any etcd member ID, which is a 64-bit number in hexadecimal.
 const ID_BYTES_MAX: usize = 64;
 
-/// The key of a token's size, below the token.
+/// The path of the cluster size, relative to the token.
 pub(super) const SIZE: &str = "_config/size";
 
+/// A parsed discovery path.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::api) enum Place {
     New,
-    /// Below a token: empty (the token itself), `_config/size`, or a member's id.
+    /// A token and the path under it: empty (the token itself), `_config/size`, or a member ID.
     Below(Token, String),
 }
 
@@ -29,7 +30,7 @@ pub(in crate::api) enum Place {
 #[derive(Clone, Debug, PartialEq, derive_more::Display)]
 pub struct Token(String);
 
-/// Parses a path. `None`: it is not one of discovery.
+/// Parses a path. Returns `None` if it is not a discovery path.
 pub(in crate::api) fn find(path: &str) -> Option<Place> {
     if path == "/new" {
         return Some(Place::New);
@@ -43,7 +44,7 @@ pub(in crate::api) fn find(path: &str) -> Option<Place> {
     Some(Place::Below(Token(token.to_owned()), name.to_owned()))
 }
 
-/// Is this a valid id of a member? It must not need escaping in a path or elsewhere.
+/// Returns whether `name` is a valid member ID. An ID must not need escaping, in a path or elsewhere.
 pub(super) fn is_id(name: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
     (1..=ID_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain)
@@ -54,7 +55,7 @@ impl Token {
         Token(hex(drawn))
     }
 
-    /// The marks of all tokens, one key each.
+    /// The range of marker keys, one for each token.
     pub(super) fn all() -> KeyRange {
         KeyRange::prefix(b"/_etcd/tokens/")
     }
@@ -80,7 +81,7 @@ impl Token {
         format!("{}members/{id}", self.root()).into_bytes().into()
     }
 
-    /// The id of the member to which a key belongs. `None`: it is not a member's key.
+    /// Returns the member ID in `key`, or `None` if it is not a member's key.
     pub(super) fn id_of<'k>(&self, key: &'k [u8]) -> Option<&'k str> {
         let below = key.strip_prefix(self.root().as_bytes())?.strip_prefix(b"members/")?;
         std::str::from_utf8(below).ok().filter(|id| is_id(id))

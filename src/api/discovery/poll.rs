@@ -1,5 +1,5 @@
-//! Waits for the next member. The hub wakes this task; the result is always read from the store, so past and future indexes are
-//! handled alike.
+//! Long polling for the next member of a token. A watch only wakes the task. The result is always read from the store,
+//! so past and future indexes are handled the same way.
 
 use futures_lite::future;
 
@@ -12,9 +12,9 @@ use crate::{
 
 /// What a client waits for.
 pub(super) struct Wanted<'n> {
-    /// The id of a member, or the name of the size; empty: any member.
+    /// A member ID or `_config/size`. Empty means any member.
     pub(super) name: &'n str,
-    /// The first index that counts; 0: the next one.
+    /// The lowest index that matches. 0 means the next index.
     pub(super) since: u64,
 }
 
@@ -28,7 +28,7 @@ impl Wanted<'_> {
     }
 }
 
-/// Responds with what was created, or after a while with nothing.
+/// Responds with the first matching entry, or with an empty body after the long-poll timeout.
 pub(super) async fn wait(
     api: &Api,
     token: &Token,

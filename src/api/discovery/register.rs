@@ -1,4 +1,4 @@
-//! Reads and changes registries in the store.
+//! Reads a token's registry from the store, and registers new members in it.
 
 use super::{
     Api, Fault, Kind, Registry, Token, Trouble,
@@ -7,11 +7,12 @@ use super::{
 };
 use crate::{store::RevRecord, types::RangeRequest};
 
-/// More rows than a token can have. Other clients can write keys there too, and a token is read whole.
+/// More rows than a valid token has. The limit is needed because any client can write keys under the token's prefix,
+/// and a token is read into memory whole.
 const ROWS_MAX: i64 = 64;
 
 impl Registry {
-    /// Linearizable. Refused if the token does not exist (any more).
+    /// Reads the registry linearizably. Fails if the token does not exist or has expired.
     pub(super) async fn read(api: &Api, token: &Token) -> Result<Registry, Fault> {
         let request = RangeRequest { range: token.keys(), limit: ROWS_MAX, ..RangeRequest::default() };
         let reader = api.member.range(request, false).await?;
@@ -21,8 +22,8 @@ impl Registry {
     }
 }
 
-/// Adds a member. Its place in the order follows from the members before it, so it is added only if no other was added
-/// meanwhile. If one was, this tries again; there are few attempts, because a token takes few members.
+/// Adds a member. Its index depends on the members before it, so the write succeeds only if no other member was added
+/// since the read. Otherwise this retries. The retries are few, because a token accepts only a few members.
 pub(super) async fn register<'m>(
     api: &Api,
     token: &Token,

@@ -1,5 +1,5 @@
-//! The contents of a token, and the transaction that adds a member. Without I/O, so that `tests/joining/simulation` can try every order
-//! of events.
+//! The contents of a token, and the transaction that adds a member. This file does no I/O, so that
+//! `tests/joining/simulation` can try every order of events.
 
 use super::{
     Kind, Token, Trouble,
@@ -11,10 +11,10 @@ use crate::{
     types::{Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnRequest, limits},
 };
 
-/// The index of the size; those of members follow.
+/// The index of the size entry. The members' indexes follow it.
 const SIZE_INDEX: u64 = 1;
 
-/// A token at one revision.
+/// The cluster size and the registered members of a token, at one revision.
 pub struct Registry {
     size: String,
     lease: LeaseId,
@@ -37,7 +37,7 @@ pub struct Node<'r> {
 }
 
 impl Registry {
-    /// `rows`: all of the token at this revision. `None`: the token does not exist (any more).
+    /// Builds the registry from all the token's rows at `revision`. Returns `None` if the token does not exist.
     pub fn of(token: &Token, rows: &[RevRecord], revision: Revision) -> Option<Registry> {
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
         let size = rows.iter().find(|row| row.key == token.size())?;
@@ -68,14 +68,14 @@ impl Registry {
         }
     }
 
-    /// Has the token all its members, and some late ones besides?
+    /// Returns whether the token has all its members, plus the allowed number of late registrations.
     pub fn is_full(&self) -> bool {
         let size = self.size.parse::<u8>().unwrap_or(0).min(limits::DISCOVERY_SIZE_MAX);
         self.members.len() >= size as usize + limits::DISCOVERY_LATE_MAX
     }
 
-    /// The transaction that adds a member whose place follows from this registry. It succeeds only if no member was added
-    /// since, and the token still exists.
+    /// Returns the transaction that appends a member. It succeeds only if the token still exists and no member was
+    /// added since this registry was read.
     pub fn enlist(&self, token: &Token, id: &str, value: &str) -> TxnRequest {
         let compare =
             |range, result, revision| Compare { range, result, value: CompareValue::Create(revision) };
@@ -86,7 +86,7 @@ impl Registry {
     }
 }
 
-/// Checks a member before it is registered: it can never be removed, and an invalid one would spoil the token for all.
+/// Validates a registration. It can never be removed, so an invalid one would break the token for all boards.
 pub(super) fn check(id: &str, value: &str) -> Result<(), Trouble> {
     if id.is_empty() || id == SIZE {
         return Err(Kind::ReadOnly.because("a token cannot be changed"));

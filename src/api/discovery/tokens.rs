@@ -1,4 +1,4 @@
-//! `/new`: makes a token, and responds with nothing but its URL. A refusal is a line of text.
+//! `/new`: creates a discovery token. The response is just the token's URL, or one line of text for an error.
 
 use std::time::Instant;
 
@@ -14,11 +14,11 @@ use crate::{
     types::{Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnRequest, limits},
 };
 
-/// As with the public service.
+/// The default cluster size, as in etcd's public discovery service.
 const SIZE_DEFAULT: u8 = 3;
 
 pub(super) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-    // With a password that a browser sends by itself, a GET must change nothing.
+    // Over HTTPS a browser may send a saved password automatically, so a GET must not change anything.
     let allowed = if exchange.is_tls() { &["POST"][..] } else { &["GET", "POST"] };
     if !allowed.contains(&exchange.method()) {
         return text::method_not_allowed(exchange, &allowed.join(", ")).await;
@@ -38,7 +38,8 @@ async fn make(api: &Api, exchange: &mut Exchange<'_>) -> Result<String, Fault> {
     if !options.public && !exchange.is_from_here() {
         return Err(Refusal::TOKEN_OF_STRANGER.into());
     }
-    // The protocol makes tokens by GET. Pages of other sites may send a GET without asking, so they are refused here.
+    // The protocol creates tokens with GET, which any website can send without a CORS preflight.
+    // So reject cross-site requests.
     if !matches!(exchange.header("sec-fetch-site"), None | Some(b"none" | b"same-origin")) {
         return Err(Refusal::TOKEN_OF_PAGE.into());
     }
@@ -98,12 +99,12 @@ async fn keep(api: &Api, token: &Token, size: u8, lease: LeaseId) -> Result<(), 
     Ok(())
 }
 
-/// The host by which the client has reached this board, if other boards can use it: `board.local`, `10.0.0.1:2379`,
-/// `[fd00::1]:2379`.
+/// Returns the `Host` that the client used to reach this board, if other boards can use it too: `board.local`,
+/// `10.0.0.1:2379`, `[fd00::1]:2379`.
 fn authority(host: &[u8]) -> Option<&str> {
     let host = std::str::from_utf8(host).ok()?;
     let is_url = |host: &str| Url::parse(&format!("http://{host}")).is_ok_and(|url| url.port > 0);
-    // An interface has its name on its own board only.
+    // A zone such as `%eth0` names an interface, which is only meaningful on one machine.
     let is_usable = !host.contains('%') && (is_url(host) || is_url(&format!("{host}:80")));
     is_usable.then_some(host)
 }

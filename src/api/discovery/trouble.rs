@@ -1,4 +1,5 @@
-//! Refusals with the texts and numbers of etcd's v2 API. A body that is not JSON is "bad discovery endpoint" to etcd.
+//! Discovery errors, with the messages and codes of etcd's v2 API. The body must be JSON, or etcd reports "bad
+//! discovery endpoint".
 
 use std::borrow::Cow;
 
@@ -15,19 +16,20 @@ pub(super) enum Kind {
     NotIndex,
     Field,
     Form,
-    /// A temporary error: etcd tries again if it was reading.
+    /// A temporary error. etcd retries if the request was a read.
     Internal,
 }
 
+/// An error response of the discovery service.
 #[derive(Debug)]
 pub(super) struct Trouble {
     kind: Kind,
     cause: Cow<'static, str>,
-    /// The token's index, as far as it is known.
+    /// The token's index, or 0 if it is not known.
     index: u64,
 }
 
-/// Why a handler has failed.
+/// Why a discovery handler failed: it rejected the request, or the connection closed.
 #[derive(derive_more::From)]
 pub(super) enum Fault {
     #[from]
@@ -40,7 +42,7 @@ impl Kind {
         Trouble { kind: self, cause: cause.into(), index: 0 }
     }
 
-    /// The status, and etcd's number and text.
+    /// Returns the HTTP status, and etcd's error code and message.
     fn told(self) -> (u16, u64, &'static str) {
         match self {
             Kind::KeyNotFound => (status::NOT_FOUND, 100, "Key not found"),
@@ -76,7 +78,7 @@ impl Trouble {
     }
 }
 
-/// Errors of the store or the log. They are temporary, and etcd only tries again after a 5xx status.
+/// Errors from the store or from Raft are temporary. They get a 5xx status, because etcd retries only after those.
 impl From<Refusal> for Fault {
     fn from(refusal: Refusal) -> Fault {
         Kind::Internal.because(refusal.message).into()

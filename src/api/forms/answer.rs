@@ -1,8 +1,9 @@
-//! The response to a unary call, which is one JSON object: small ones are sent whole, large ones in slices.
+//! Writes the response to a unary call. Over HTTP and WebSocket it is one JSON object.
 //!
-//! A response that fits in a slice is sent with its length. The length of a larger one is unknown until its end, so it is sent
-//! in chunks, or in the fragments of one WebSocket message. Once it has begun it cannot become an error any more: if it cannot be
-//! finished, the connection is closed, so that it does not look complete.
+//! A response that fits in one slice is sent with its length. The length of a larger response is unknown until the end,
+//! so it is sent in HTTP chunks, or as fragments of one WebSocket message. After the first bytes are sent, the response
+//! can no longer become an error. If it cannot be finished, the connection is closed, so that the client does not
+//! mistake it for complete.
 
 #[cfg(feature = "grpc")]
 use super::grpc::Grpc;
@@ -18,10 +19,10 @@ use crate::{
     types::Error,
 };
 
-/// The bytes that are collected before they are sent. The store's slices are as large.
+/// The number of bytes to buffer before sending. The store's slices have the same size.
 const SLICE_BYTES: usize = 64 << 10;
 
-/// The items in all lists of a request. A full transaction has 384, and only nested ones have more.
+/// The limit on the total number of list items in a request. A full transaction has 384. Only nested ones have more.
 const ITEMS_MAX: usize = 16_384;
 
 /// Enough for the response to a get of a short value.
@@ -33,10 +34,10 @@ pub(in crate::api) const JSON: Head<'static> = Head {
     headers: &[("Grpc-Metadata-Content-Type", "application/grpc")],
 };
 
-/// A successful response that is being written.
+/// The writer of a unary response, for any transport.
 pub(in crate::api) struct Answer<'w, 'x> {
     pub(in crate::api) out: Vec<u8>,
-    /// When to end, for a call that waits long.
+    /// The client's timeout and leader requirement, for calls that wait.
     pub(in crate::api) ending: Ending,
     wire: Wire<'w, 'x>,
     begun: bool,
@@ -50,12 +51,12 @@ enum Wire<'w, 'x> {
     Grpc(&'w mut Grpc<'x>),
 }
 
-/// Why a response need not be waited for any longer.
+/// Why a waiting call can stop waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::api) enum End {
-    /// The client is gone.
+    /// The client has disconnected.
     Client,
-    /// The server stops, so the client has to ask another one.
+    /// The server is shutting down, so the client has to retry on another member.
     Server,
 }
 
@@ -75,7 +76,7 @@ impl<'w, 'x> Answer<'w, 'x> {
         Answer { out: Vec::new(), ending: Ending::default(), wire: Wire::Grpc(grpc), begun: false }
     }
 
-    /// The client speaks gRPC, so what is written by hand has to be in its form.
+    /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write protobuf.
     #[cfg(feature = "grpc")]
     pub(in crate::api) fn as_grpc(&mut self) -> Option<&mut Grpc<'x>> {
         match &mut self.wire {
@@ -84,7 +85,7 @@ impl<'w, 'x> Answer<'w, 'x> {
         }
     }
 
-    /// The request, in the form that the client speaks.
+    /// Decodes the request as JSON or protobuf, depending on the transport.
     pub(in crate::api) fn request<M: Message + Value>(&self, body: &[u8]) -> Result<M, Refusal> {
         match &self.wire {
             Wire::Http(_) | Wire::Socket(_) => bounded(|| rpc::decode(body)),
@@ -93,7 +94,7 @@ impl<'w, 'x> Answer<'w, 'x> {
         }
     }
 
-    /// For calls that wait long. Cancel-safe.
+    /// Waits until the client disconnects or the server shuts down. Cancel-safe.
     pub(in crate::api) async fn ended(&mut self) -> End {
         let is_stopping = match &mut self.wire {
             Wire::Http(exchange) => {
@@ -121,7 +122,7 @@ impl<'w, 'x> Answer<'w, 'x> {
         }
     }
 
-    /// Sends what is collected, if it is enough. To be called now and then while a large response is written.
+    /// Sends the buffer if it holds at least one slice. Call this regularly while writing a large response.
     pub(in crate::api) async fn spill(&mut self) -> Result<(), Fault> {
         if self.out.len() < SLICE_BYTES {
             return Ok(());
@@ -136,7 +137,7 @@ impl<'w, 'x> Answer<'w, 'x> {
             Wire::Grpc(_) => unreachable!("the length of a message in parts was not sent before it"),
         };
         exchange.ensure_started(JSON).await?;
-        // Waiting for room is also what gets slow connections closed, so it is done before sending as well.
+        // Waiting for buffer space also triggers the closing of slow connections, so wait before sending too.
         exchange.room().wait().await;
         exchange.chunk(&self.out).await?;
         self.out.clear();
@@ -158,7 +159,7 @@ impl<'w, 'x> Answer<'w, 'x> {
         Ok(())
     }
 
-    /// Keeps the memory of what is being written. To be called with `None` before more is read.
+    /// Holds the memory share of the data that is being written. Call this with `None` before reading more.
     pub(in crate::api) fn keep(&self, share: Option<Share>) {
         match &self.wire {
             Wire::Http(exchange) => exchange.keep(share),
@@ -168,7 +169,7 @@ impl<'w, 'x> Answer<'w, 'x> {
         }
     }
 
-    /// Sends the rest, or the refusal if nothing was sent yet.
+    /// Sends the rest of the response, or the error if nothing has been sent yet.
     pub(in crate::api) async fn conclude(self, result: Result<(), Fault>) -> Result<(), Closed> {
         let exchange = match self.wire {
             Wire::Http(exchange) => exchange,
@@ -201,19 +202,19 @@ impl<'w, 'x> Answer<'w, 'x> {
                 exchange.finish().await
             }
             Ok(()) => exchange.reply(JSON, &self.out).await,
-            // Boxed, because most calls end well.
+            // Boxed, because most calls succeed.
             Err(Fault::Refused(refusal)) if !self.begun => Box::pin(refuse(exchange, &refusal)).await,
             Err(Fault::Refused(_) | Fault::Closed) => Err(Closed),
         }
     }
 }
 
-/// Decodes a request, and stops as soon as its lists are too long. An item of two bytes can take a hundred in memory.
+/// Decodes a request, and stops as soon as it has too many list items. A two-byte item can take 100 bytes in memory.
 pub(super) fn bounded<M, E: Into<Refusal>>(decode: impl FnOnce() -> Result<M, E>) -> Result<M, Refusal> {
     rpc::with_item_limit(ITEMS_MAX, decode).ok_or(Error::TooManyOps)?.map_err(Into::into)
 }
 
-/// Refuses a unary call.
+/// Sends the JSON error response of a unary call.
 pub(in crate::api) async fn refuse(exchange: &mut Exchange<'_>, refusal: &Refusal) -> Result<(), Closed> {
     // As in etcd's gateway.
     let asks = [("WWW-Authenticate", &*refusal.message)];
@@ -221,7 +222,7 @@ pub(in crate::api) async fn refuse(exchange: &mut Exchange<'_>, refusal: &Refusa
     reply_refusal(exchange, refusal, Head { headers, ..JSON }, &refusal.body()).await
 }
 
-/// Sends a refusal in the form that its route has, with its own status.
+/// Sends an error response with the route's own `head` and `body`. The status and `Retry-After` come from `refusal`.
 pub(in crate::api) async fn reply_refusal(
     exchange: &mut Exchange<'_>,
     refusal: &Refusal,
@@ -234,7 +235,7 @@ pub(in crate::api) async fn reply_refusal(
     exchange.reply(Head { status: refusal.status(), headers: &headers, ..head }, body).await
 }
 
-/// For a text frame.
+/// Converts JSON to a string for a WebSocket text frame.
 fn as_text(json: &[u8]) -> &str {
     std::str::from_utf8(json).expect("JSON was written from text and base64")
 }

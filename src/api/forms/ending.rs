@@ -1,5 +1,5 @@
-//! When a request ends though its client still waits: after the time in `Grpc-Timeout`, or, for a stream with
-//! `Grpc-Metadata-hasleader`, when there is no leader.
+//! The request headers that make the server end a request while the client is still waiting. `Grpc-Timeout` sets a
+//! deadline. `Grpc-Metadata-hasleader` ends a stream when there is no leader.
 
 use std::{
     pin::Pin,
@@ -12,10 +12,10 @@ use futures_lite::future::{or, pending};
 use super::errors::{Code, Refusal};
 use crate::{api::Api, http::Requester, types::Error};
 
-/// What the client's headers say.
+/// The deadline and the leader requirement from a request's headers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::api) struct Ending {
-    /// The client prefers another member to one without a leader.
+    /// The client would rather try another member than use one without a leader.
     pub(in crate::api) wants_leader: bool,
     until: Option<Instant>,
 }
@@ -31,13 +31,13 @@ impl Ending {
             time(text).ok_or_else(wrong)
         });
         let timeout = timeout.transpose()?.filter(|time| !time.is_zero());
-        // etcd's metadata of clients that prefer another member to one without a leader.
+        // etcd clients send this metadata to require a leader.
         let wants_leader = requester.header("grpc-metadata-hasleader") == Some(b"true");
-        // One that is longer than the clock goes is none.
+        // A timeout that overflows the clock counts as no timeout.
         Ok(Ending { wants_leader, until: timeout.and_then(|time| Instant::now().checked_add(time)) })
     }
 
-    /// Is there a timeout? Most requests have none.
+    /// Returns whether the request has a timeout. Most requests have none.
     pub(in crate::api) fn is_limited(self) -> bool {
         self.until.is_some()
     }
@@ -51,8 +51,8 @@ impl Ending {
         Refusal::of_write(Error::Timeout)
     }
 
-    /// Returns when a stream, or a call that waits long, has to end. `None`: never, so that one without such headers uses no memory for
-    /// it.
+    /// Returns a future that completes when a stream or a waiting call has to end. Returns `None` if the request has
+    /// neither header, so that it needs no allocation.
     pub(in crate::api) fn of_long(self, api: &Api) -> Option<Pin<Box<dyn Future<Output = Refusal> + '_>>> {
         let lost = async move {
             if self.wants_leader {
@@ -67,7 +67,7 @@ impl Ending {
     }
 }
 
-/// A number and its unit, as in gRPC: `5S`, `100m`.
+/// Parses a gRPC timeout, which is a number and a unit: `5S`, `100m`.
 fn time(text: &[u8]) -> Option<Duration> {
     let (unit, digits) = text.split_last()?;
     let nanoseconds: u64 = match unit {
@@ -82,7 +82,7 @@ fn time(text: &[u8]) -> Option<Duration> {
     let number: i64 = str::from_utf8(digits).ok()?.parse().ok()?;
     Some(match u64::try_from(number) {
         Ok(number) => Duration::from_nanos(number.saturating_mul(nanoseconds)),
-        // It is over already.
+        // A negative timeout has already expired.
         Err(_) => Duration::from_nanos(1),
     })
 }

@@ -1,4 +1,5 @@
-//! The one table that gives a refusal its gRPC code, its HTTP status and etcd's text. No other file writes a status code.
+//! API errors. This file maps each error to its gRPC code, its HTTP status and etcd's message. No other file contains
+//! numeric status codes.
 
 use std::{borrow::Cow, time::Duration};
 
@@ -9,7 +10,7 @@ use crate::{
     types::{AuthError, Error, explained, limits},
 };
 
-/// The statuses of responses that do not come from a refused call.
+/// HTTP statuses for responses that do not come from a `Refusal`.
 pub(in crate::api) mod status {
     pub(in crate::api) const OK: u16 = 200;
     pub(in crate::api) const ACCEPTED: u16 = 202;
@@ -66,17 +67,17 @@ impl Code {
     }
 }
 
-/// Why a call was refused.
+/// An API error: the reason why a request was rejected or failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::api) struct Refusal {
     pub(in crate::api) code: Code,
-    /// etcd's text, where it has one. Clients compare it.
+    /// etcd's message, if etcd has one for this error. Clients match on it.
     pub(in crate::api) message: Cow<'static, str>,
-    /// The cause and what to do, for people: a field of its own, which etcd's clients ignore.
+    /// The cause and the fix, for people. It is sent in a separate field, which etcd clients ignore.
     pub(in crate::api) explanation: Option<String>,
     /// The time after which the same request may succeed, where it is known.
     pub(in crate::api) retry_after_s: Option<u64>,
-    /// The member's error, if it is one.
+    /// The member error that this was converted from, if any.
     pub(in crate::api) error: Option<Error>,
 }
 
@@ -164,7 +165,7 @@ impl Refusal {
         Refusal::told(Code::Unavailable, message)
     }
 
-    /// One remote client has made as many tokens as it may; the next one is possible after `left`.
+    /// A remote client has reached its rate limit for discovery tokens. It may create the next token after `left`.
     pub(in crate::api) fn too_many_tokens_of_stranger(left: Duration) -> Refusal {
         let seconds = (left + Duration::from_millis(999)).as_secs();
         let (most, minutes) = (limits::DISCOVERY_STRANGER_TOKENS_MAX, seconds.div_ceil(60));
@@ -191,7 +192,8 @@ impl Refusal {
         Refusal::told(Code::InvalidArgument, message)
     }
 
-    /// Locks, elections and some calls for operators have no mapping of these errors in etcd.
+    /// Converts to code `Unknown` and replaces the message's `etcdserver` prefix. etcd does not map these errors to
+    /// gRPC codes in locks, elections and some operator calls.
     pub(in crate::api) fn unmapped(self, prefix: &str) -> Refusal {
         let rest = self.message.strip_prefix("etcdserver: ").unwrap_or(&self.message);
         Refusal {
@@ -202,17 +204,18 @@ impl Refusal {
         }
     }
 
-    /// For streams: in etcd, their errors have no more fields.
+    /// Removes the explanation. In etcd, the errors of streams have no extra fields.
     pub(in crate::api) fn plain(self) -> Refusal {
         Refusal { explanation: None, ..self }
     }
 
-    /// This board has failed with a message of its own.
+    /// A local failure with a Solder-specific message.
     pub(in crate::api) fn unknown(message: String) -> Refusal {
         Refusal::told(Code::Unknown, message)
     }
 
-    /// A write that has timed out may still take effect, unlike a read. etcd has different errors for the two.
+    /// Converts the error of a write. Unlike a read, a write that timed out may still take effect, so etcd reports
+    /// the two timeouts differently.
     pub(in crate::api) fn of_write(error: Error) -> Refusal {
         match error {
             Error::Timeout => Refusal::fixed(Code::DeadlineExceeded, "context deadline exceeded"),
@@ -220,15 +223,16 @@ impl Refusal {
         }
     }
 
-    /// A candidate's key was deleted, or its lease has ended, before it led. etcd would call it the leader.
+    /// The candidate's key was deleted, or its lease expired, before it became the leader. etcd would report that the
+    /// candidate has won.
     pub(in crate::api) fn candidate_gone() -> Refusal {
         let explanation =
             Some("the candidate's key is gone: its lease has ended, or it has resigned".to_owned());
         Refusal { explanation, ..Refusal::NOT_ELECTED }
     }
 
-    /// etcd's locks and elections pass on the text of errors, but not their codes. The codes by which clients know that another
-    /// member may answer are kept here.
+    /// Converts an error for the lock and election services. There, etcd passes on the message but not the code.
+    /// Solder keeps the codes that make clients retry on another member.
     pub(in crate::api) fn of_recipe(self) -> Refusal {
         match self.code {
             Code::Unavailable | Code::DeadlineExceeded => self,
@@ -240,7 +244,7 @@ impl Refusal {
         self.code.status()
     }
 
-    /// May the lack of a leader be the cause?
+    /// Returns whether a missing leader could be the cause.
     pub(in crate::api) fn is_for_lack_of_leader(&self) -> bool {
         matches!(self.code, Code::DeadlineExceeded | Code::Unavailable)
             || self.error == Some(Error::NotLeader)
@@ -254,7 +258,7 @@ impl Refusal {
         }
     }
 
-    /// The body of a refused unary call.
+    /// The response body of a failed unary call.
     pub(in crate::api) fn body(&self) -> Vec<u8> {
         self.json(self.message.to_string())
     }
@@ -264,7 +268,7 @@ impl Refusal {
         [b"{\"error\":", &self.json(String::new())[..], b"}"].concat()
     }
 
-    /// `error`: the message again, where older clients look for it.
+    /// `error` repeats the message in the field where older clients look for it.
     fn json(&self, error: String) -> Vec<u8> {
         let failure = rpc::Failure { error, code: self.code as i32, message: self.message.to_string() };
         let mut json = rpc::encode(&failure);
@@ -383,7 +387,7 @@ impl From<ParseError> for Refusal {
     }
 }
 
-/// Why a handler has failed.
+/// Why a handler failed: an API error to send to the client, or a connection that is closed or has to be closed.
 #[derive(Debug)]
 pub(in crate::api) enum Fault {
     Refused(Refusal),
@@ -391,7 +395,8 @@ pub(in crate::api) enum Fault {
 }
 
 impl Fault {
-    /// For a failure while the response to an applied write is read. Clients would retry after the usual codes of such failures.
+    /// Converts a failure to read the response of a write that was already applied. The code becomes `Unknown`, because
+    /// the usual codes would make clients repeat the write.
     pub(in crate::api) fn after_write(self) -> Fault {
         let Fault::Refused(Refusal { message, .. }) = self else { return self };
         Refusal::unknown(format!("the write was applied, but its response could not be read: {message}"))
@@ -479,7 +484,7 @@ mod tests {
         assert_eq!(String::from_utf8(refusal.body()), Ok(body));
         let line = format!(r#"{{"error":{{"code":3,"message":"{text}"}}}}"#);
         assert_eq!(String::from_utf8(refusal.line()), Ok(line));
-        // Where there is more to say, it stands behind what clients compare.
+        // The explanation follows the fields that clients match on.
         let refusal = Refusal { explanation: Some("1 of 3 \"voters\"".into()), ..refusal };
         let body =
             format!(r#"{{"error":"{text}","code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}"#);

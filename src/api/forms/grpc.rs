@@ -1,4 +1,5 @@
-//! gRPC: a call is a stream of HTTP/2, on which messages go back and forth. The result stands behind the last one.
+//! gRPC framing. A call is an HTTP/2 stream that carries length-prefixed messages in both directions. The status
+//! follows the last message, in the trailers.
 //!
 //! ```text
 //!   POST /etcdserverpb.KV/Put          :status 200, content-type: application/grpc
@@ -18,7 +19,7 @@ use crate::{
     rpc::{Message, proto::Writer},
 };
 
-/// Before each message: whether it is compressed, and its length.
+/// The size of the prefix before each message: a compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 
 /// Deflate expands data at most this much.
@@ -26,16 +27,16 @@ const GZIP_RATIO_MAX: usize = 1032;
 
 const TYPE: (&str, &str) = ("content-type", "application/grpc");
 
-/// A call by gRPC.
+/// One gRPC call: reads request messages, and writes response messages and the status.
 pub(in crate::api) struct Grpc<'s> {
     pub(in crate::api) stream: &'s mut Stream,
     /// The largest message that is accepted.
     bytes_max: usize,
     /// The header `grpc-encoding`, unless it is `identity`.
     encoding: Option<Box<str>>,
-    /// Received bytes that belong to no message yet.
+    /// Received bytes that have not been parsed yet.
     ahead: Bytes,
-    /// What has arrived of the next message: of its prefix, then of itself, once its length is known.
+    /// The partly received next message: first its prefix, then its length and its body.
     prefix: Vec<u8>,
     length: Option<usize>,
     message: Vec<u8>,
@@ -59,7 +60,7 @@ impl<'s> Grpc<'s> {
         self.stream.check_limits(is_long).map_err(|reason| Refusal::told(Code::ResourceExhausted, reason))
     }
 
-    /// The next message. `None`: the client sends no more. Cancel-safe.
+    /// Receives the next message. Returns `None` if the client sends no more. Cancel-safe.
     pub(in crate::api) async fn receive(&mut self) -> Result<Option<Vec<u8>>, Fault> {
         loop {
             if self.length.is_none() && move_bytes(&mut self.ahead, &mut self.prefix, PREFIX_BYTES) {
@@ -95,7 +96,7 @@ impl<'s> Grpc<'s> {
         }
     }
 
-    /// The length of the message that begins, once there is memory for it.
+    /// Parses the prefix, waits until there is memory for the message, and returns its length.
     async fn announced(&mut self) -> Result<usize, Fault> {
         let length = self.prefix[1..].iter().fold(0, |length, &byte| length << 8 | usize::from(byte));
         let memory = match (self.prefix[0], self.encoding.as_deref()) {
@@ -130,7 +131,7 @@ impl<'s> Grpc<'s> {
         Ok(message)
     }
 
-    /// A message with what stands before it.
+    /// Encodes a message with its prefix.
     pub(in crate::api) fn message(message: &impl Message) -> Vec<u8> {
         let mut writer = Writer::after(Grpc::begin(0));
         message.put_fields(&mut writer);
@@ -139,12 +140,12 @@ impl<'s> Grpc<'s> {
         writer.out
     }
 
-    /// Writes the length of a message into what stands before it.
+    /// Writes the message length into the prefix at the start of `begun`.
     pub(in crate::api) fn announce(begun: &mut [u8], bytes: usize) {
         begun[..PREFIX_BYTES].copy_from_slice(&prefix(bytes));
     }
 
-    /// What stands before a message of this many bytes.
+    /// Returns the prefix for a message of this many bytes.
     pub(in crate::api) fn begin(bytes: usize) -> Vec<u8> {
         prefix(bytes).to_vec()
     }
@@ -179,7 +180,7 @@ impl<'s> Grpc<'s> {
     }
 }
 
-/// Moves bytes until `to` has as many as that. False: there are too few.
+/// Moves bytes until `to` has the length `bytes`. Returns false if `from` runs out first.
 fn move_bytes(from: &mut Bytes, to: &mut Vec<u8>, bytes: usize) -> bool {
     let moved = from.len().min(bytes - to.len());
     to.extend_from_slice(&from[..moved]);
@@ -193,7 +194,7 @@ fn prefix(bytes: usize) -> [u8; PREFIX_BYTES] {
     [0, a, b, c, d]
 }
 
-/// As gRPC has texts in headers: what is not printable ASCII is percent-encoded.
+/// Encodes text for a gRPC header: everything except printable ASCII is percent-encoded.
 fn encoded(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {

@@ -1,7 +1,7 @@
-//! A stream of requests and one of responses. Over HTTP, the requests are the body, and each response is a line; over a WebSocket, each
-//! message is a text frame; with gRPC, both are messages of its own form.
+//! The transport of streaming calls: a stream of requests and a stream of responses.
 //!
-//! It holds no memory while it waits.
+//! Over HTTP, the requests are in the body and each response is one line of JSON. Over a WebSocket, each message is a
+//! text frame. Over gRPC, both are gRPC messages. An idle stream holds no buffers.
 
 #[cfg(feature = "grpc")]
 use super::grpc::Grpc;
@@ -15,18 +15,19 @@ use crate::{
     rpc::{self, Documents, Message, StreamMessage, Value},
 };
 
+/// The request and response streams of one streaming call, on any transport.
 pub(in crate::api) struct Lines<'w, 'x> {
     /// When the client's headers require the stream to end.
     pub(in crate::api) ending: Ending,
     wire: Wire<'w, 'x>,
-    /// Requests that have arrived, and how much of them was taken.
+    /// The bytes of the received requests, and how many of them have been decoded.
     arrived: Vec<u8>,
     taken: usize,
 }
 
 const NOT_JSON: &str = "a client of gRPC gets no JSON";
 
-/// nginx would collect the messages, unless it is told otherwise.
+/// Stops nginx from buffering the messages.
 pub(in crate::api) const UNBUFFERED: (&str, &str) = ("X-Accel-Buffering", "no");
 
 const STREAM: Head<'static> =
@@ -52,22 +53,23 @@ impl Place {
     }
 }
 
-/// A part of a message that is too long to be in memory as a whole. Over HTTP it is one chunk, as the gateway's clients expect.
+/// Writes a message part that is too large to hold in memory. Over HTTP the part is a single chunk, as clients of
+/// etcd's gateway expect.
 pub(in crate::api) struct Long<'l, 'w, 'x> {
     lines: &'l mut Lines<'w, 'x>,
     place: Place,
-    /// Something was sent.
+    /// Whether any bytes have been sent.
     begun: bool,
     out: Vec<u8>,
 }
 
-/// The bytes of a long part that are collected before they are sent: what a client costs that does not read it.
+/// The number of bytes of a `Long` to buffer before sending. This is the memory cost of a client that stops reading.
 const PIECE_BYTES: usize = 16 << 10;
 
 enum Wire<'w, 'x> {
     Http(&'w mut Exchange<'x>),
     Socket(WebSocket<'w>),
-    /// With the request that has arrived.
+    /// The second field is the request that has been received but not yet decoded.
     #[cfg(feature = "grpc")]
     Grpc(&'w mut Grpc<'x>, Option<Result<Vec<u8>, Refusal>>),
 }
@@ -88,7 +90,7 @@ impl<'w, 'x> Lines<'w, 'x> {
         Lines { ending: Ending::default(), wire: Wire::Grpc(grpc, None), arrived: Vec::new(), taken: 0 }
     }
 
-    /// The client speaks gRPC, so what is written by hand has to be in its form.
+    /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write protobuf.
     #[cfg(feature = "grpc")]
     pub(in crate::api) fn as_grpc(&mut self) -> Option<&mut Grpc<'x>> {
         match &mut self.wire {
@@ -97,12 +99,12 @@ impl<'w, 'x> Lines<'w, 'x> {
         }
     }
 
-    /// The next request that has arrived. Nothing follows after one that is invalid.
+    /// Decodes the next received request. Anything after an invalid request is discarded.
     pub(in crate::api) fn request<M: Message + Value>(&mut self) -> Option<Result<M, Refusal>> {
         #[cfg(feature = "grpc")]
         if let Wire::Grpc(grpc, arrived) = &mut self.wire {
             let message = arrived.take()?;
-            // The stream may last long.
+            // Release the memory share, because the stream may stay open for a long time.
             grpc.keep(None);
             return Some(message.and_then(|message| bounded(|| rpc::proto::decode(&message))));
         }
@@ -115,7 +117,7 @@ impl<'w, 'x> Lines<'w, 'x> {
         request
     }
 
-    /// Frees the memory, because the stream may last long.
+    /// Frees the request buffer, because the stream may stay open for a long time.
     fn take_all(&mut self) {
         (self.arrived, self.taken) = (Vec::new(), 0);
     }
@@ -128,7 +130,7 @@ impl<'w, 'x> Lines<'w, 'x> {
         }
     }
 
-    /// The request of a stream that has one. What follows it is ignored.
+    /// Returns the single request of a server-streaming call. Anything after it is ignored.
     pub(in crate::api) async fn only_request<M: Message + Value>(&mut self) -> Result<M, Fault> {
         #[cfg(feature = "grpc")]
         if matches!(self.wire, Wire::Grpc(..)) {
@@ -147,7 +149,8 @@ impl<'w, 'x> Lines<'w, 'x> {
         self.part(rpc::encode(&StreamMessage { result: Some(response), error: None }), Place::Whole).await
     }
 
-    /// Sends a part of a message, which ends between two characters. The parts of a message follow each other directly.
+    /// Sends a part of a message. The part must end on a character boundary, and no other message may come between
+    /// the parts.
     pub(in crate::api) async fn part(&mut self, mut bytes: Vec<u8>, place: Place) -> Result<(), Closed> {
         match &mut self.wire {
             Wire::Http(exchange) => {
@@ -176,7 +179,7 @@ impl<'w, 'x> Lines<'w, 'x> {
         Ok(Long { lines: self, place, begun: false, out: Vec::new() })
     }
 
-    /// To be awaited before a large message is made.
+    /// Returns the back-pressure handle. Wait on it before building a large message.
     pub(in crate::api) fn room(&self) -> Room {
         match &self.wire {
             Wire::Http(exchange) => exchange.room(),
@@ -186,8 +189,8 @@ impl<'w, 'x> Lines<'w, 'x> {
         }
     }
 
-    /// Waits for more requests. False: there will be none. Over HTTP the whole request comes before the response, so this returns when the
-    /// client is gone or the server stops. Cancel-safe.
+    /// Waits for more requests, and returns false when the stream is over. Over HTTP the whole request precedes the
+    /// response, so this returns only when the client disconnects or the server stops. Cancel-safe.
     pub(in crate::api) async fn receive(&mut self) -> Result<bool, Closed> {
         match &mut self.wire {
             Wire::Http(exchange) => {
@@ -195,7 +198,7 @@ impl<'w, 'x> Lines<'w, 'x> {
                 Ok(false)
             }
             Wire::Socket(_) => self.receive_more().await,
-            // A client may end its requests and still wait for responses.
+            // A client may close its request stream and still wait for responses.
             #[cfg(feature = "grpc")]
             Wire::Grpc(..) => {
                 if self.receive_more().await? {
@@ -209,7 +212,7 @@ impl<'w, 'x> Lines<'w, 'x> {
         }
     }
 
-    /// The same for a stream whose client can end its requests.
+    /// Like `receive`, but returns false as soon as the client has finished sending, even if it is still connected.
     pub(in crate::api) async fn receive_more(&mut self) -> Result<bool, Closed> {
         let arrived = match &mut self.wire {
             Wire::Http(_) => None,
@@ -237,7 +240,7 @@ impl<'w, 'x> Lines<'w, 'x> {
                 exchange.finish().await
             }
             Wire::Socket(socket) => socket.close().await,
-            // Clients of etcd ask another member after this error, and after no other end.
+            // etcd clients switch to another member only if the stream ends with this error.
             #[cfg(feature = "grpc")]
             Wire::Grpc(grpc, _) if grpc.stream.is_stopping() => grpc.end(Err(&Refusal::STOPPED)),
             #[cfg(feature = "grpc")]
@@ -245,9 +248,9 @@ impl<'w, 'x> Lines<'w, 'x> {
         }
     }
 
-    /// Ends the stream with a refusal: as the response if nothing was sent yet, otherwise as the last message.
+    /// Ends the stream with an error. It is the whole response if nothing was sent yet, or else the last message.
     pub(in crate::api) async fn fail(&mut self, refusal: &Refusal) -> Result<(), Closed> {
-        // Boxed, because a stream that goes on has no memory for its end.
+        // Boxed, so that a running stream does not reserve memory for this future.
         let failing = async {
             match &mut self.wire {
                 Wire::Http(exchange) if !exchange.is_answered() => {
@@ -268,7 +271,7 @@ impl<'w, 'x> Lines<'w, 'x> {
 }
 
 impl Long<'_, '_, '_> {
-    /// The bytes end between two characters.
+    /// `bytes` must end on a character boundary.
     pub(in crate::api) async fn write(&mut self, bytes: &[u8]) -> Result<(), Closed> {
         self.out.extend_from_slice(bytes);
         if self.out.len() < PIECE_BYTES { Ok(()) } else { self.send(false).await }

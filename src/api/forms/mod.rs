@@ -1,4 +1,4 @@
-//! How requests are read and answers are written: JSON objects, streams of messages, texts, refusals.
+//! Wire formats: decodes requests, and encodes responses as JSON objects, message streams, plain text or errors.
 
 mod answer;
 mod ending;

@@ -1,4 +1,4 @@
-//! The query of a URL.
+//! Parses the query string of a URL.
 
 use super::errors::Refusal;
 use crate::{http::decode_query, input};
@@ -15,7 +15,8 @@ impl Query {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| &**value)
     }
 
-    /// Is the parameter there, and not switched off by `=false` or `=no`? Errors: the value is no switch.
+    /// Reads a boolean parameter. It is true if present, unless its value is one such as `false` or `no`.
+    /// Fails if the value is not a boolean.
     pub(in crate::api) fn switch(&self, name: &str) -> Result<bool, Refusal> {
         match self.first(name) {
             None => Ok(false),
@@ -25,12 +26,13 @@ impl Query {
     }
 }
 
-/// Parameters that cannot be decoded are ignored.
+/// Parses a query. If any parameter cannot be decoded, the whole query is ignored.
 pub(in crate::api) fn lenient(query: Option<&str>) -> Query {
     Query(query.and_then(|query| decode_query(query).ok()).unwrap_or_default())
 }
 
-/// Errors: a parameter that cannot be decoded, or is not in `known`: if `?tll=10s` were ignored, the value would stay for ever.
+/// Parses a query, and rejects parameters that cannot be decoded or are not in `known`. If the typo `?tll=10s` were
+/// ignored, the value would never expire.
 pub(in crate::api) fn strict(query: Option<&str>, known: &[&str]) -> Result<Query, Refusal> {
     let pairs = decode_query(query.unwrap_or_default()).map_err(|_| Refusal::ESCAPE)?;
     match pairs.iter().find(|(key, _)| !known.contains(&&**key)) {

@@ -1,4 +1,4 @@
-//! Answers in plain text, for people and tools outside of etcd's calls.
+//! Plain-text and JSON responses for the endpoints outside etcd's RPCs.
 
 use std::fmt::Display;
 
@@ -23,12 +23,12 @@ pub(in crate::api) async fn send_json(exchange: &mut Exchange<'_>, json: impl Di
     Ok(exchange.reply(json_head(&[NO_STORE, NO_SNIFF]), json.to_string().as_bytes()).await?)
 }
 
-/// The head of a page of text.
+/// The head of a plain-text response.
 pub(in crate::api) fn text_head(status: u16) -> Head<'static> {
     Head { status, content_type: "text/plain; charset=utf-8", headers: &[NO_SNIFF] }
 }
 
-/// Answers with the error, if there was one.
+/// Sends the error in `result`, if any, as one line of text.
 pub(in crate::api) async fn conclude(
     api: &Api,
     result: Result<(), Fault>,

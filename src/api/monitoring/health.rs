@@ -1,4 +1,4 @@
-//! Pages for tools and people: version and health.
+//! etcd's version and health endpoints: `/version`, `/health`, `/livez` and `/readyz`.
 
 use crate::{
     api::{
@@ -31,8 +31,8 @@ pub(in crate::api) async fn handle(api: &Api, page: Page, exchange: &mut Exchang
     }
 }
 
-/// Exactly etcd's page, since tools compare it; a header has Solder's version. The cluster's version is "not_decided" until all
-/// members have published their feature level; level 1 is what etcd 3.5 can do.
+/// Sends exactly etcd's body, because tools compare it. Solder's own version is in a header. The cluster version is
+/// "not_decided" until all members have published their feature level. Level 1 corresponds to etcd 3.5.
 async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     let cluster = if api.member.cluster_level() == 0 { "not_decided" } else { CLUSTER_VERSION };
     let body = format!(r#"{{"etcdserver":"{SERVER_VERSION}","etcdcluster":"{cluster}"}}"#);
@@ -40,7 +40,7 @@ async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     exchange.reply(text::json_head(headers), body.as_bytes()).await
 }
 
-/// The same checks as in etcd: alarms, then the leader, then a read.
+/// Runs etcd's health checks in etcd's order: alarms, then the leader, then a read.
 async fn health(api: &Api, query: &Query, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     let serializable = query.first("serializable") == Some("true");
     let excluded: Vec<&str> = query.all("exclude").collect();
@@ -99,7 +99,7 @@ async fn checks(
         let name = check.name();
         let is_read = matches!(check, Check::SerializableRead | Check::LinearizableRead);
         let passed = match api.member.starting().filter(|_| is_read) {
-            // The process is alive, and a restart would only make it begin again.
+            // The process is alive, and a restart would only repeat the startup.
             Some(_) if all == Check::LIVEZ => Ok(()),
             Some(progress) => Err(Refusal::unknown(progress)),
             None => passes(api, check).await,
@@ -135,7 +135,7 @@ async fn passes(api: &Api, check: Check) -> Result<(), Refusal> {
         Check::DataCorruption if corrupt(&api.member.status().await?) => {
             Err(Refusal::unknown("alarm activated: CORRUPT".to_owned()))
         }
-        // Where the cluster chooses its voters, a learner answers every request.
+        // If the cluster chooses its voters automatically, a learner serves every request and passes this check.
         Check::NonLearner if api.member.only_listens() => {
             Err(Refusal::unknown("not supported for learner".to_owned()))
         }

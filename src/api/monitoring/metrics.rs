@@ -1,4 +1,5 @@
-//! /metrics in Prometheus' text form, with etcd's names where the meaning is the same, so that etcd's dashboards work.
+//! `/metrics` in the Prometheus text format. A metric has etcd's name if it has the same meaning, so that dashboards
+//! for etcd work.
 
 use std::{
     collections::BTreeSet,
@@ -20,7 +21,7 @@ use crate::{
     types::{Histogram, KeyRange, NodeId},
 };
 
-/// Like etcd's label, without the last part of the version.
+/// The value of etcd's `cluster_version` label, which omits the patch version.
 const CLUSTER_MINOR: &str = "3.5";
 
 pub(in crate::api) async fn handle(
@@ -38,7 +39,7 @@ pub(in crate::api) async fn handle(
     if let Ok(status) = api.member.status().await {
         page.store(&status);
     }
-    // The first time, the store counts slice by slice. Afterwards it knows most of the count.
+    // The first count scans the store slice by slice. Later counts reuse most of the result.
     if let Ok(keys) = api.count(KeyRange::all(), true).await {
         page.gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.", keys);
     }
@@ -70,7 +71,7 @@ pub(in crate::api) async fn handle(
 
 struct Page(String);
 
-/// Memory takes all that is written.
+/// Writing to a `String` cannot fail.
 const WRITTEN: &str = "a string takes what memory takes";
 
 /// Writes metrics: kind, name, value or values, and help.
@@ -163,7 +164,7 @@ impl Page {
         self.samples(name, values);
     }
 
-    /// Peers have etcd's labels.
+    /// Writes the per-peer metrics, with etcd's labels.
     fn peers(&mut self, me: NodeId, peers: &[PeerFigures]) {
         metrics! { self,
             gauges "etcd_server_id" = [(format!("server_id=\"{me}\""), 1)], "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.";
@@ -190,7 +191,6 @@ impl Page {
         }
     }
 
-    /// etcd's leader counts these; here the member that was asked does.
     fn positions(&mut self, api: &Api) {
         if let Some(source) = api.member.source() {
             metrics! { self,
@@ -221,6 +221,7 @@ impl Page {
         }
     }
 
+    /// In etcd, the leader counts promotions. In Solder, the member that received the request counts them.
     fn promotions(&mut self, counters: &Counters) {
         metrics! { self,
             counter "etcd_server_learner_promote_successes" = counters.promoted.get(), "The total number of successful learner promotions that this member was asked for.";
@@ -311,7 +312,7 @@ impl Page {
         }
     }
 
-    /// Absent is what cannot be told yet.
+    /// Writes the SD card wear metrics. Values that are not known yet are omitted.
     fn wear(&mut self, wear: &Wear) {
         metrics! { self,
             counter "solder_disk_written_bytes_total" = wear.bytes, "What this member has written to its disk for log and database since its start.";
@@ -340,7 +341,7 @@ fn escape(label: &str) -> String {
     label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
-/// In the shortest exact form: 0.001, 8.192.
+/// Converts to seconds that print in the shortest exact form: 0.001, 8.192.
 fn seconds(time: Duration) -> f64 {
     // One rounding, not two: 1.6384 and not 1.6383999999999999.
     time.as_nanos() as f64 / 1e9
@@ -379,7 +380,7 @@ mod tests {
         }
     }
 
-    /// Every line of the page is a comment or a sample, and every sample has its kind said before.
+    /// Every line is a comment or a sample, and every sample follows its `# TYPE` line.
     #[test]
     fn the_page_can_be_read() {
         let mut page = Page(String::new());

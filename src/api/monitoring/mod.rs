@@ -1,4 +1,4 @@
-//! How this server is: for people, for Prometheus, and for programs that restart what does not answer.
+//! Monitoring: health checks for people and supervisors, Prometheus metrics, and SD card wear.
 
 pub(super) mod health;
 pub(super) mod metrics;

@@ -1,4 +1,4 @@
-//! The pages that `--listen-metrics-urls` serves, without access to the store.
+//! The handler for `--listen-metrics-urls`. It serves only version, health and metrics, and does not expose any keys.
 
 use std::rc::Rc;
 

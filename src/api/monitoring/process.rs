@@ -1,8 +1,8 @@
-//! Figures about this process, as Prometheus' clients report them.
+//! The standard Prometheus process metrics: CPU time, memory and file descriptors.
 
 use std::fs;
 
-/// The figures that could be read.
+/// The process metrics. A field is `None` if it could not be read.
 #[derive(Debug, Default)]
 pub(in crate::api) struct Process {
     pub(in crate::api) cpu_seconds: Option<f64>,
@@ -14,7 +14,7 @@ pub(in crate::api) struct Process {
 }
 
 impl Process {
-    /// Reads /proc, which is memory: it does not block.
+    /// Reads the metrics from `/proc`, which is in memory and does not block.
     pub(in crate::api) fn look() -> Process {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let seconds = |ticks: u64| ticks as f64 / rustix::param::clock_ticks_per_second() as f64;
@@ -33,9 +33,9 @@ impl Process {
     }
 }
 
-/// The processor's time and the start of proc_pid_stat(5).
+/// Parses the CPU time and the start time, in clock ticks, from proc_pid_stat(5).
 fn ticks(stat: &str) -> Option<(u64, u64)> {
-    // The second field is a name in brackets that may hold anything; the third is at index 0 here.
+    // Field 2 is a name in parentheses that may contain anything. Skip it, so field 3 has index 0.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
     let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
     Some((number(14)? + number(15)?, number(22)?))

@@ -1,4 +1,4 @@
-//! The responses of a board that has not joined a cluster yet: it is waiting, and for what.
+//! The HTTP handler of a board that has not joined a cluster yet. It reports what the board is waiting for.
 
 use std::cell::RefCell;
 

@@ -1,18 +1,18 @@
-//! How much this server writes to the board's card or disk, and how long a new card lasts at that rate.
+//! Measures how much this server writes to the SD card or disk, and estimates how long a new card lasts at that rate.
 //!
 //! ```text
-//!   /proc/self/task/*/io --> Count --> Meter: one a day --> Wear --> `solder endpoint status`, /metrics, the page
+//!   /proc/self/task/*/io --> Count --> Meter: one a day --> Wear --> `solder endpoint status`, /metrics, web UI
 //!                                                            \-----> a warning while a card wears out early
 //! ```
 //!
-//! What counts is what the threads for log and database hand to the kernel (`wchar`), which are whole blocks that are synced. What the
-//! file system writes to its journal, what other programs write, and what the card copies inside come on top; so do the copy that
-//! a defragmentation makes, and the zeros with which the log's files are filled.
+//! The count is the bytes that the WAL and database threads pass to the kernel (`wchar`). They write and sync whole
+//! blocks. The count excludes the file system's journal, other programs, the card's internal write amplification, the
+//! copy that a defragmentation makes, and the zeros that preallocate the WAL files.
 //!
-//! `write_bytes` would be the natural count, but the kernel adds whole folios of its page cache there: ext4 on Linux 6.18 has 2 MB for
-//! a block of 4 KB.
+//! `write_bytes` would be the natural counter, but the kernel adds whole page cache folios to it. On Linux 6.18, ext4
+//! counts 2 MB for a 4 KB block.
 //!
-//! Time is monotonic, because a board without a battery begins in 1970 and jumps.
+//! The meter uses monotonic time, because the clock of a board without a battery starts in 1970 and then jumps.
 
 use std::{
     cell::{Cell, RefCell},
@@ -34,24 +34,25 @@ use crate::{
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Before that, one flush of the database would count for hours.
+/// The minimum measuring time for a rate. Over a shorter time, a single database flush would distort it.
 const RATE_AFTER: Duration = HOUR;
 
-/// Most boards do the same every day, but not every hour; and a board that has just joined has got the whole store.
+/// The minimum measuring time for a forecast. Most boards have a daily pattern, not an hourly one, and a board that has
+/// just joined has written the whole store.
 const FORECAST_AFTER: Duration = DAY;
 
-/// The rate is that of the last seven to eight days: what has changed since then, for good or bad, shows.
+/// The number of daily samples. The rate covers the last seven to eight days, so it follows changes in the workload.
 const COUNTS_MAX: usize = 8;
 
 const YEAR_DAYS: u64 = 365;
 
-/// A card that lasts less than this is worth a warning.
+/// Solder warns if a new card would last less than this.
 const EARLY_DAYS: u64 = 2 * YEAR_DAYS;
 
-/// The warning stays until the card lasts so long, so that it does not come and go with each hour.
+/// The warning stays until a card would last this long, so that it does not flap from hour to hour.
 const LATE_DAYS: u64 = 5 * YEAR_DAYS / 2;
 
-/// Bytes that were written to the disk, up to a moment.
+/// A sample: the total bytes written to the disk at one point in time.
 #[derive(Clone, Copy, Debug)]
 pub struct Count {
     pub at: Instant,
@@ -60,9 +61,9 @@ pub struct Count {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// What can be written to a new card before it is worn out. `None`: not stated.
+    /// The bytes that can be written to a new card before it wears out, if configured.
     pub card_endurance_bytes: Option<u64>,
-    /// `None`: it is not known, or the data is on no disk.
+    /// Takes a sample. Returns `None` if the count is unavailable or the data is not on a disk.
     pub count: fn() -> Option<Count>,
 }
 
@@ -75,7 +76,7 @@ impl Default for Options {
 /// The threads of a member that write to its disk.
 const WRITERS: [&str; 3] = ["wal", "store", "flush"];
 
-/// Reads /proc, which is memory: it does not block.
+/// Takes a sample from `/proc`, which is in memory and does not block.
 fn count() -> Option<Count> {
     let tasks = fs::read_dir("/proc/self/task").ok()?;
     let tasks: Vec<PathBuf> = tasks.filter_map(|task| Some(task.ok()?.path())).collect();
@@ -83,7 +84,7 @@ fn count() -> Option<Count> {
     Some(Count { at: Instant::now(), bytes: written.into_iter().sum::<Option<u64>>()? })
 }
 
-/// Bytes that the thread of this name has written. The first one is meant: LMDB starts others under the same name, which end again.
+/// Returns the bytes written by the first thread with this name. LMDB starts short-lived threads with the same name.
 fn written(tasks: &[PathBuf], name: &str) -> Option<u64> {
     let is_it =
         |task: &&PathBuf| fs::read_to_string(task.join("comm")).is_ok_and(|found| found.trim_end() == name);
@@ -93,7 +94,7 @@ fn written(tasks: &[PathBuf], name: &str) -> Option<u64> {
 
 pub(in crate::api) struct Meter {
     options: Options,
-    /// Those with which the present one is compared: the first is that of the start, then there is one a day.
+    /// Earlier samples to compare with: one from startup, then one per day.
     counts: RefCell<VecDeque<Count>>,
     warns: Cell<bool>,
 }
@@ -104,7 +105,7 @@ impl Meter {
         Meter { options, counts, warns: Cell::new(false) }
     }
 
-    /// `None`: it cannot be measured here.
+    /// Returns the current measurement, or `None` if writes cannot be measured on this system.
     pub(in crate::api) fn wear(&self) -> Option<Wear> {
         let now = (self.options.count)()?;
         let mut counts = self.counts.borrow_mut();
@@ -123,7 +124,7 @@ impl Meter {
         })
     }
 
-    /// The warning, as long as a card wears out early.
+    /// Returns the warning text while the card is wearing out early.
     fn warning(&self) -> Option<String> {
         let wear = self.wear()?;
         let days = wear.card_days()?;
@@ -138,34 +139,35 @@ impl Meter {
     }
 }
 
-/// What was written up to now.
+/// A measurement of the bytes written so far.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::api) struct Wear {
     /// Since the start of the server.
     pub(in crate::api) bytes: u64,
-    /// Within the time that was measured.
+    /// The bytes written during `measured`.
     measured_bytes: u64,
     measured: Duration,
     pub(in crate::api) card_endurance_bytes: Option<u64>,
 }
 
 impl Wear {
-    /// `None`: the server has not run for long enough to tell.
+    /// Returns `None` if the server has not run long enough to measure a rate.
     pub(in crate::api) fn bytes_a_day(&self) -> Option<u64> {
         let a_day = || u128::from(self.measured_bytes) * DAY.as_millis() / self.measured.as_millis();
         (self.measured >= RATE_AFTER).then(|| u64::try_from(a_day()).unwrap_or(u64::MAX))
     }
 
-    /// How long a new card lasts. `None`: its endurance is not stated, or the server has not run for long enough to tell.
+    /// Returns how many days a new card lasts, or `None` if the endurance is not configured or the server has not run
+    /// long enough.
     pub(in crate::api) fn card_days(&self) -> Option<u64> {
         let endurance = self.card_endurance_bytes.filter(|_| self.measured >= FORECAST_AFTER)?;
-        // A board that writes nothing gets a number, too: an alert by it needs no exception.
+        // A board that writes nothing also gets a number, so that alert rules need no special case.
         Some(endurance / self.bytes_a_day()?.max(1))
     }
 
     /// `210 MB a day (mean of 3 days)`
     pub(in crate::api) fn written(&self) -> String {
-        // In whole minutes, so that a page does not hear of each second.
+        // Avoid showing seconds, so that the web UI does not get an update every second.
         let time = words::span(self.measured.as_secs());
         match self.bytes_a_day() {
             Some(bytes) => format!("{} a day (mean of {time})", words::size(bytes)),
@@ -176,7 +178,7 @@ impl Wear {
         }
     }
 
-    /// What the rate means for the card. `None`: there is no rate yet.
+    /// Describes what the rate means for the card. Returns `None` if there is no rate yet.
     pub(in crate::api) fn card(&self) -> Option<String> {
         self.bytes_a_day()?;
         Some(match (self.card_days(), self.card_endurance_bytes) {
@@ -189,7 +191,7 @@ impl Wear {
         })
     }
 
-    /// For the status. `None`: there is no rate yet.
+    /// Returns the `wear` field of the status response, or `None` if there is no rate yet.
     pub(in crate::api) fn told(&self) -> Option<rpc::Wear> {
         let (bytes_per_day, card) = (self.bytes_a_day()?, self.card()?);
         let text = format!("written to the card: {}; {card}", self.written());
@@ -197,7 +199,7 @@ impl Wear {
     }
 }
 
-/// In one unit, rounded down: the forecast is no more exact than that.
+/// Formats a lifetime in a single unit, rounded down. The forecast is no more precise than that.
 fn lifetime(days: u64) -> String {
     match days {
         0..14 => "less than two weeks".into(),
@@ -307,7 +309,7 @@ mod tests {
             Moved(Meter::new(Options { card_endurance_bytes, count: || NOW.get() }))
         }
 
-        /// What it says after one more day, in which so much was written.
+        /// Advances by one day in which `bytes` were written. Returns the daily rate and whether the meter warns.
         fn day(&self, bytes: u64) -> (u64, bool) {
             let before = NOW.get().expect("it was set");
             NOW.set(Some(Count { at: before.at + DAY, bytes: before.bytes + bytes }));

@@ -1,6 +1,6 @@
-//! Numbers as people read them.
+//! Formats sizes and durations for people.
 
-/// `3.4 MB`: in the units in which disks are sold.
+/// Formats a size such as `3.4 MB`, in the decimal units that disk vendors use.
 pub(in crate::api) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["kB", "MB", "GB", "TB", "PB"];
     if bytes < 1000 {

@@ -1,9 +1,10 @@
-//! Runs the program of `on-alert` when a condition has lasted, and again when it is resolved.
+//! Runs the `on-alert` program when a condition has lasted for a minute, and again when the condition is resolved.
 //!
-//! The board that holds the key [`SENDER`] sends the alerts, and records them in [`SENT`], so that its successor neither repeats nor
-//! forgets one. The other boards with the setting track the same conditions, so a takeover does not restart the minute.
+//! The board that holds the key [`SENDER`] sends the alerts. It records them in [`SENT`], so that its successor neither
+//! repeats nor misses an alert. The other boards with `on-alert` track the same conditions, so a takeover does not
+//! restart the one-minute delay.
 //!
-//! Nobody can be elected while writes are blocked. Each board reports such a condition itself.
+//! No sender can be elected while writes are blocked, so every board sends the alert for such a condition itself.
 
 use std::{
     collections::BTreeMap,
@@ -46,11 +47,12 @@ const LEASE_TTL: Duration = Duration::from_secs(40);
 /// After its program has failed, a board leaves the alerts to the others for this long.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(600));
 
-/// These keep the key [`SENT`] below the size of a request.
+/// These limits keep the value of [`SENT`] below the request size limit.
 const SENT_MAX: usize = 200;
 const TEXT_CHARS_MAX: usize = 300;
 
-/// What identifies a condition. A lost quorum has several codes, which may alternate.
+/// Returns the identity of a condition. All conditions that block writes share one identity, because a lost quorum has
+/// several codes that may alternate.
 fn id(condition: &Condition) -> (String, String) {
     if condition.blocks_writes() {
         Default::default()
@@ -63,7 +65,7 @@ fn is_reported_by_all(condition: &Condition) -> bool {
     condition.blocks_writes() || condition.is(ALARM_NOSPACE) || condition.is(ALARM_CORRUPT)
 }
 
-/// Since when each condition has been present but not sent, or sent but not present.
+/// Tracks since when each condition has been present but not sent, or sent but no longer present.
 #[derive(Default)]
 struct Tracker(BTreeMap<((String, String), bool), Duration>);
 
@@ -93,9 +95,9 @@ struct Alerts {
     program: Program,
     place: Place,
     tracker: Tracker,
-    /// This board is the sender as long as this lease lives.
+    /// This board is the sender while this lease is alive.
     lease: Option<LeaseId>,
-    /// The cluster's alerts, and those that this board has sent on its own.
+    /// The alerts recorded in the cluster, plus those that this board has sent independently.
     sent: Vec<Condition>,
     /// The key [`SENT`] is out of date.
     is_unrecorded: bool,
@@ -128,7 +130,7 @@ pub async fn send_alerts(api: Rc<Api>, program: Program, place: Place) {
 }
 
 impl Alerts {
-    /// Returns whether it has sent an alert.
+    /// Sends at most one alert that is due, and returns whether it sent one.
     async fn check(&mut self, started: Instant) -> bool {
         let mut present =
             Vec::from_iter(self.api.member.conditions().into_iter().filter(Condition::blocks_writes));
@@ -139,7 +141,7 @@ impl Alerts {
             present = reported(&overview);
             present.retain(|condition| condition.needs_attention() && !condition.is(ALERT_FAILED));
         } else {
-            // This board cannot tell now whether other conditions have ended.
+            // While writes are blocked, this board cannot know whether other conditions are resolved.
             present.extend(self.sent.iter().filter(|condition| !condition.blocks_writes()).cloned());
         }
         let due = self.tracker.due(started.elapsed(), &present, &self.sent);
@@ -202,7 +204,7 @@ impl Alerts {
         Ok(())
     }
 
-    /// A full disk must not stop alerts, so a failed write is only repeated later.
+    /// Writes the list of sent alerts. A full disk must not stop alerts, so a failed write is just retried later.
     async fn record(&mut self) {
         if self.is_unrecorded {
             let shared = Vec::from_iter(self.sent.iter().filter(|one| !is_reported_by_all(one)));
@@ -211,7 +213,7 @@ impl Alerts {
         }
     }
 
-    /// Writes if this board is still the sender, and returns whether it has.
+    /// Runs `operation` if this board is still the sender, and returns whether it succeeded.
     async fn write(&self, operation: TxnOp) -> bool {
         let Some(lease) = self.lease else { return false };
         let (range, value) = (KeyRange::single(SENDER.as_bytes()), CompareValue::Lease(lease));

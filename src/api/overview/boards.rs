@@ -1,6 +1,6 @@
-//! The boards of the cluster, in the words of `solder member list` and `solder endpoint status`.
+//! Builds the status of every board as JSON, with the wording of `solder member list` and `solder endpoint status`.
 //!
-//! Each board knows its own disk, version and troubles; this one asks the others for theirs (`others`).
+//! Only a board itself knows its disk usage, version and problems. `others` fetches them from the other boards.
 
 use std::{
     cell::RefCell,
@@ -23,27 +23,28 @@ use crate::{
     types::{Error, KeyRange, NodeId},
 };
 
-/// The leader may just be lost: then the page shows what this board itself sees.
+/// The timeout for fetching roles from the leader, which may have just failed. After it, the local view is shown.
 const ROLES_WITHIN: Duration = Duration::from_secs(1);
 
-/// Someone who looks at the status has time to think. Error messages mention recovery only after ten minutes.
+/// The fix for a lost quorum. The status shows it immediately, because its reader has time to think. Error messages
+/// mention recovery only after ten minutes.
 const LAST_RESORT: &str = "start the other boards, or repair the network. As a last resort, if they are lost for good, run `sudo solder \
                            recover` on a board that is still online";
 
-/// `solder demo` cuts off the board whose name is the value.
+/// The key that names the board that `solder demo` cuts off.
 const DEMO: &str = "demo/cut-off";
 
-/// What is known of all boards at one moment, as JSON.
+/// The status of all boards at one point in time, as JSON text.
 #[derive(Default, PartialEq, Eq)]
 pub(in crate::api) struct Seen {
-    /// By their ids.
+    /// The status of each board, by member ID.
     pub(in crate::api) boards: BTreeMap<String, String>,
     pub(in crate::api) cluster: String,
     /// The names of the boards that are offline.
     pub(in crate::api) offline: Vec<String>,
 }
 
-/// Pages that are open at the same time share one look. It is forgotten with the last of them.
+/// A short-lived cache of `Seen`, shared by all open web UIs. It is freed when the last of them closes.
 #[derive(Default)]
 pub(super) struct Look(RefCell<Option<(Instant, Weak<Seen>)>>);
 
@@ -57,7 +58,7 @@ impl Look {
     }
 }
 
-/// What this board tells of itself.
+/// Returns this board's own status.
 pub(super) async fn own(api: &Api) -> Result<Value, Error> {
     let status = api.member.status().await?;
     let (cluster, own): (Vec<_>, Vec<_>) =
@@ -75,7 +76,7 @@ pub(super) async fn own(api: &Api) -> Result<Value, Error> {
     }))
 }
 
-/// For older versions of `solder status`, which know no conditions.
+/// Formats conditions as text for older versions of `solder status`, which do not support conditions.
 fn notes(conditions: &[Condition]) -> Vec<String> {
     conditions.iter().map(Condition::to_string).collect()
 }
@@ -104,7 +105,7 @@ async fn look(api: &Api) -> Result<Seen, Error> {
     let me = own(api).await?;
     let leader = api.member.status().await?.leader;
     let (roles, mut all) = zip(roles(api), api.member.cluster_conditions()).await;
-    // Several members may report the same condition. Each offline board gets a condition of its own below.
+    // Several members may report the same condition. `board` adds a separate condition for each offline board.
     let mut seen = BTreeSet::new();
     all.retain(|one| {
         !one.is(conditions::BOARD_OFFLINE) && seen.insert((one.code.clone(), one.member.clone()))
@@ -138,7 +139,7 @@ async fn look(api: &Api) -> Result<Seen, Error> {
     Ok(Seen { boards, cluster: cluster.to_string(), offline })
 }
 
-/// Without an answer in time there are none.
+/// Fetches the members' roles. Returns an empty list after an error or a timeout.
 async fn roles(api: &Api) -> Vec<MemberRole> {
     within(ROLES_WITHIN, api.member.roles()).await.and_then(Result::ok).unwrap_or_default()
 }
@@ -176,7 +177,7 @@ fn board(
         }
         Err(unknown) => (Value::Null, Some(unknown.why)),
     };
-    // The peer connections bring no conditions from older versions, and none without a leader.
+    // Conditions do not arrive over the peer connections from older versions, or while there is no leader.
     if known["conditions"].is_null() || leader.is_none() && info.id != api.member.id() {
         own.extend(reported(&known));
     }

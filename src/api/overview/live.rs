@@ -1,4 +1,4 @@
-//! Devices and services, as the page shows them.
+//! Encodes devices and services as JSON for the overview and the web UI.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use crate::{
     store::Record,
 };
 
-/// `instance` is null for one that is gone.
+/// Encodes a service's key. The field `instance` is null if the instance was removed.
 pub(in crate::api) fn service(record: &Record<'_>) -> Option<Value> {
     let (service, board) = of_key(record.key)?;
     Some(instance(service, board, Instance::parse(record.value).filter(|_| !record.tombstone)))
@@ -25,14 +25,14 @@ pub(in crate::api) fn instance(service: &str, board: &str, instance: Option<Inst
     json!({ "service": service, "board": board, "instance": instance })
 }
 
-/// A device as `State` has it; null: it is gone.
+/// Encodes a device. The field `device` is its `State`, or null if the device was removed.
 pub(in crate::api) fn device(name: &DeviceName, house: &House) -> Value {
     let state = house.state(name);
     let broken = state.as_ref().and_then(|state| house.broken_automation(state));
     json!({ "board": name.board, "name": name.name, "device": state, "broken": broken })
 }
 
-/// Only simulated lines matter here: the page can press them, and use the free ones.
+/// Lists a board's simulated GPIO lines. The web UI needs only those: it can press them, and use the free ones.
 pub(in crate::api) fn lines(board: &str, house: &House) -> Value {
     let list = house.boards().find(|(name, _)| *name == board).and_then(|(_, list)| list);
     let lines = list.map(|list| &*list.lines).unwrap_or_default();

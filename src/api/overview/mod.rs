@@ -1,13 +1,14 @@
-//! How boards, devices and services are, in a household's words: for `solder status`, for the page, and for other boards.
+//! Reports the health of boards, devices and services in non-technical terms, for `solder status`, the web UI and other
+//! boards.
 //!
 //! ```text
-//!   /page/overview     all of it at one moment
-//!   /page/board        what only this board knows of itself: its disk, version and troubles
-//!   /page/past         what a device has measured, and its last changes
-//!     boards, others     all boards; the others are asked
+//!   /page/overview     the state of everything at one point in time
+//!   /page/board        what only this board knows: its disk usage, version and problems
+//!   /page/past         the history of a device: measurements and recent changes
+//!     boards, others     the status of all boards; `others` queries the other boards
 //!     live               devices and services
 //!     summary            the headline, and one list of all conditions
-//!     alerts             runs a program for conditions that last
+//!     alerts             runs a program when a condition persists
 //! ```
 
 mod alerts;
@@ -41,7 +42,7 @@ use crate::{
     types::{Bytes, Error, KeyRange, RangeRequest},
 };
 
-/// What all requests share: the answers of the other boards, and the newest look at all of them.
+/// State shared by all requests: the other boards' responses, and the latest status of all boards.
 #[derive(Default)]
 pub(super) struct State {
     others: Rc<Others>,
@@ -49,13 +50,13 @@ pub(super) struct State {
 }
 
 impl State {
-    /// The work of asking the other boards, if that is due.
+    /// Returns a job that polls the other boards, if a poll is due.
     pub(super) fn ask_others(&self, api: &Api) -> Option<Job<()>> {
         self.others.ask(&api.member)
     }
 }
 
-/// Pages of other servers get nothing, whatever `--cors` allows.
+/// Rejects cross-origin browser requests, regardless of `--cors`.
 pub(super) fn check_origin(exchange: &Exchange<'_>) -> Result<(), Refusal> {
     if exchange.is_of_own_page() {
         return Ok(());
@@ -79,7 +80,7 @@ pub(super) async fn read(
     }
 }
 
-/// The part of the keys below `prefix` that the client may read. `None`: none.
+/// Narrows `prefix` to the keys that the client's access token covers. Returns `None` if it covers none of them.
 pub(super) fn readable(caller: &Caller, prefix: &[u8]) -> Option<Bytes> {
     let Caller::Access(granted) = caller else { return Some(prefix.into()) };
     let own = &granted.rights.prefix;
@@ -90,7 +91,7 @@ pub(super) fn readable(caller: &Caller, prefix: &[u8]) -> Option<Bytes> {
     }
 }
 
-/// A board that takes longer is not waited for.
+/// How long the overview waits for the other boards.
 const OTHERS_WITHIN: Duration = Duration::from_secs(4);
 
 async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
@@ -98,7 +99,7 @@ async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Resu
     send_json(exchange, collect(api, caller, true).await?).await
 }
 
-/// `asks_others`: the other boards are asked for what only they know.
+/// Builds the overview. With `asks_others`, it first polls the other boards for their own status.
 async fn collect(api: &Api, caller: &Caller, asks_others: bool) -> Result<Value, Fault> {
     api.member.replayed().await;
     if asks_others && let Some(asking) = api.overview.ask_others(api) {
@@ -117,12 +118,12 @@ async fn collect(api: &Api, caller: &Caller, asks_others: bool) -> Result<Value,
     Ok(overview)
 }
 
-/// Their reasons may quote values of any key.
+/// Returns whether the client may read task failures. Their messages may quote the value of any key.
 pub(super) async fn may_see_troubles(api: &Api, caller: &Caller) -> bool {
     api.authorize(caller, Needs::of(Need::Read(KeyRange::prefix(TROUBLES.as_bytes())))).await.is_ok()
 }
 
-/// What commands such as `solder render` have reported: as much as fits on a screen.
+/// Returns the failures that commands such as `solder render` have reported, limited to what fits on a screen.
 pub(super) async fn troubles(api: &Api) -> Result<Value, Error> {
     const SHOWN_MAX: i64 = 20;
     const REASON_BYTES_MAX: usize = 2000;
@@ -137,7 +138,7 @@ pub(super) async fn troubles(api: &Api) -> Result<Value, Error> {
     Ok(troubles.collect())
 }
 
-/// Null: there are none for this client.
+/// Returns the devices that the client may read, or null if there are none for this client.
 #[cfg(feature = "gpio")]
 async fn devices(api: &Api, caller: &Caller) -> Value {
     use crate::api::rest::devices::{Readable, view};
@@ -159,7 +160,7 @@ async fn services(api: &Api, caller: &Caller) -> Result<Value, Fault> {
     if api.authorize(caller, Needs::of(Need::Read(KeyRange::prefix(&prefix)))).await.is_err() {
         return Ok(Value::Null);
     }
-    // Clients can write more than this board reads at once. The rest of the overview is still needed then.
+    // Clients can write more services than this board reads in one request. Still return the rest of the overview.
     let Ok(listing) = api.catalogue.list(&prefix).await else { return Ok(Value::Null) };
     let all = listing.into_iter().flat_map(|(service, instances)| {
         instances.into_iter().map(move |(board, instance)| live::instance(&service, &board, Some(instance)))

@@ -1,5 +1,7 @@
-//! What only the other boards know of themselves: their disks, versions and troubles. They are asked while a page shows boards, by the
-//! access that each board has to the others; all pages share the answers.
+//! Polls the other boards for what only they know: their disk usage, version and problems.
+//!
+//! Polling runs only while a client is viewing the boards, and all clients share the responses. This board
+//! authenticates with its own board-to-board access token.
 
 use std::{
     cell::{Cell, RefCell},
@@ -21,23 +23,23 @@ use crate::{
     types::NodeId,
 };
 
-/// A handshake takes a small board some milliseconds, so more boards are asked less often.
+/// The poll interval. It grows with the number of boards, because a TLS handshake takes a small board milliseconds.
 const ASK_EVERY: Duration = Duration::from_secs(10);
 const MORE_FOR_EACH: Duration = Duration::from_millis(200);
 
-/// How many are asked at the same time.
+/// The number of boards that are polled concurrently.
 const AT_ONCE: usize = 8;
 
 const ANSWER: Duration = Duration::from_secs(3);
 
-/// A board may have several addresses, of which the first ones are the best.
+/// The number of addresses to try for each board. A board lists its best addresses first.
 const URLS_MAX: usize = 3;
 
-/// Why a board is not known.
+/// Why a board's status is not available.
 #[derive(Clone, Debug)]
 pub(super) struct Unknown {
     pub(super) why: String,
-    /// It should have answered.
+    /// The board should have responded, but the request timed out.
     pub(super) is_trouble: bool,
 }
 
@@ -48,10 +50,10 @@ type Answers = BTreeMap<NodeId, Answer>;
 #[derive(Default)]
 pub(super) struct Others {
     known: RefCell<Answers>,
-    /// Those that were in trouble the last time.
+    /// The boards that timed out in the last poll.
     late: RefCell<BTreeSet<NodeId>>,
     asked: Cell<Option<Instant>>,
-    /// One page asks for all, and has this as long as it does. If it is closed meanwhile, the next one begins anew.
+    /// Alive while a poll is running. One client polls for all. If it disconnects, the next client starts over.
     asking: RefCell<Weak<()>>,
 }
 
@@ -60,7 +62,7 @@ impl Others {
         self.known.borrow().get(&id).cloned().unwrap_or_else(|| unknown("this board is being asked"))
     }
 
-    /// The work of asking, if that is due and no other page does it.
+    /// Returns a job that polls the boards, if a poll is due and no other client is running one.
     pub(super) fn ask(self: &Rc<Others>, member: &Member) -> Option<Job<()>> {
         let pause = ASK_EVERY + MORE_FOR_EACH * u32::try_from(self.known.borrow().len()).unwrap_or(u32::MAX);
         if self.asking.borrow().strong_count() > 0
@@ -72,7 +74,7 @@ impl Others {
         self.asking.replace(Rc::downgrade(&asking));
         let (others, member) = (self.clone(), member.clone());
         Some(Box::pin(async move {
-            // An error here is one of this board's own store, which the page shows already.
+            // An error here comes from this board's own store, and the web UI already shows it.
             let members = member.members(false).await.unwrap_or_default();
             let infos: Vec<MemberInfo> = members.into_iter().filter(|info| info.id != member.id()).collect();
             let security = own_access(&member).map(Arc::new);
@@ -86,7 +88,7 @@ impl Others {
         }))
     }
 
-    /// A small board may just be busy, so only the second answer in a row that does not come is trouble.
+    /// Stores the results of a poll. A small board may just be busy, so only a second timeout in a row is reported.
     fn settle(&self, mut answers: Answers) {
         let is_late = |answer: &Answer| answer.as_ref().is_err_and(|unknown| unknown.is_trouble);
         let late = answers.iter().filter(|(_, answer)| is_late(answer)).map(|(id, _)| *id).collect();
@@ -102,14 +104,14 @@ fn unknown(why: impl Into<String>) -> Answer {
     Err(Unknown { why: why.into(), is_trouble: false })
 }
 
-/// `None`: boards do not serve each other by https yet.
+/// Returns the TLS settings and the token for requests to other boards, or `None` if the boards do not use HTTPS yet.
 fn own_access(member: &Member) -> Option<Security> {
     let access = AccessUrl::parse(&member.own_access()?).ok()?;
     Security::new(&Trust::Pinned(access.pin), None, Some(format!("Bearer {}", access.credential.token())))
         .ok()
 }
 
-/// Asks one board, at one of its addresses. Errors: a sentence that says why it does not tell.
+/// Sends a GET request to one board, trying its addresses in order. The error is a message for the user.
 pub(super) async fn of_board(member: &Member, board: &str, path: &str) -> Result<Value, String> {
     let members = member.members(false).await.map_err(|error| error.to_string())?;
     let info = members.into_iter().find(|info| info.name == board);
@@ -119,8 +121,8 @@ pub(super) async fn of_board(member: &Member, board: &str, path: &str) -> Result
     answer_of(board, endpoints(&info, security.as_ref()), request).await.map(|(_, answer)| answer)
 }
 
-/// Asks all other boards at the same time, by https only, because `body` may hold a secret. Each has its name, the address at which it has
-/// answered, and its answer.
+/// Sends a POST request to up to `AT_ONCE` other boards concurrently. It uses only HTTPS, because `body` may contain a
+/// secret. Returns each board's name, the address at which it responded, and its response.
 pub(in crate::api) async fn ask_all(
     member: &Member,
     path: &str,
@@ -173,7 +175,7 @@ async fn one(info: &MemberInfo, security: Option<&Arc<Security>>) -> (NodeId, An
     (info.id, last)
 }
 
-/// https where there is an access: its addresses for HTTP take https as well.
+/// Returns a board's endpoints. They use HTTPS if this board has an access token: HTTP addresses also accept HTTPS.
 fn endpoints(info: &MemberInfo, security: Option<&Arc<Security>>) -> Vec<Endpoint> {
     let endpoint = |url: &String| match (Url::https_host(url), security) {
         (Some(host), Some(security)) => {
@@ -186,7 +188,7 @@ fn endpoints(info: &MemberInfo, security: Option<&Arc<Security>>) -> Vec<Endpoin
 
 async fn ask(endpoint: &Endpoint, info: &MemberInfo) -> Answer {
     const ONLY_ITSELF: &str = "its disk and version are known only on that board: after `solder access new NAME`, boards tell each other";
-    // `localhost` leads to the board that asks, unless both run on one machine.
+    // A `localhost` URL reaches this board instead of the other one, unless both run on the same machine.
     let is_elsewhere = is_of_this_machine(endpoint.name()) && !info.peer_urls.iter().any(|url| is_here(url));
     let request = PlainRequest { method: "GET", path: "/page/board", content_type: "", body: "" };
     let begun = Instant::now();

@@ -1,4 +1,5 @@
-//! The past of a device, from the board that keeps it: `/page/past?device=hall/temperature`, with `&hours=24` for what was measured since then.
+//! Serves the history of a device, fetching it from the device's board if necessary:
+//! `/page/past?device=hall/temperature`. Add `&hours=24` to limit the measurements to that period.
 //!
 //! ```text
 //!   {"measured":[[1766600100,21.6,20.9,22]],"changes":[[1766600160,"on","phone"]]}      last, lowest, highest; state and cause
@@ -19,7 +20,7 @@ use crate::{
     types::KeyRange,
 };
 
-/// More than any board keeps.
+/// Longer than any board keeps its history.
 const HOURS_MAX: u32 = 24 * 8;
 
 pub(super) async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
@@ -36,7 +37,7 @@ pub(super) async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     let told = if device.board == api.member.name() {
         json(&view(api)?.past().of(&device.name, i64::from(hours) * 3600).await)
     } else if query.switch("here")? {
-        // This board has just been renamed. It must not ask itself under its old name.
+        // This board has just been renamed. It must not forward the request to itself under its old name.
         let why = format!("{} is not the board of {name}", api.member.name());
         return Err(Refusal::told(Code::Unavailable, why).into());
     } else {

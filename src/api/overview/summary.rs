@@ -117,7 +117,7 @@ fn text(value: &Value) -> &str {
 mod tests {
     use super::*;
 
-    /// Each letter is a board: a current voter, an offline voter, a stale voter, or a learner.
+    /// Each letter is a board: `v` a current voter, `o` an offline voter, `s` a stale voter, `l` a learner.
     fn summary(boards: &str) -> Value {
         let board = |(place, kind)| {
             let (role, state) =

@@ -1,4 +1,4 @@
-//! The whole store as a file, as `solder snapshot save` writes it.
+//! Downloads a snapshot of the store, in the format of `solder snapshot save`.
 
 use ring::digest::{Context, SHA256};
 
@@ -14,7 +14,7 @@ pub(super) async fn download(api: &Api, caller: &Caller, exchange: &mut Exchange
     exchange.start(Head { status: status::OK, content_type: "application/octet-stream", headers }).await?;
     let room = exchange.room();
     let mut digest = Context::new(&SHA256);
-    // After an error the connection is closed, and the browser says that the download has failed.
+    // An error closes the connection, so that the browser reports a failed download.
     while let Some(blob) = reader.next().await.map_err(|_| Closed)? {
         digest.update(&blob);
         exchange.chunk(&blob).await?;

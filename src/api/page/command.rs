@@ -1,4 +1,5 @@
-//! Switches an output, or presses a simulated button, and answers once it is done, or with the reason why not.
+//! Device commands from the web UI: switch an output or press a simulated button. The response is sent when the command
+//! has been executed or has failed.
 
 use serde_json::json;
 
@@ -9,8 +10,8 @@ use crate::{
     devices::When,
 };
 
-/// `{"board":"kitchen","name":"lamp","value":"on"}`; `cancel` withdraws a command that waits. With `"when":"back"`, a board that is away does it
-/// when it is back.
+/// Handles `{"board":"kitchen","name":"lamp","value":"on"}`. The value `cancel` withdraws a pending command. With
+/// `"when":"back"`, an offline board executes the command when it is back online.
 pub(super) async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
     let request = body(exchange).await?;
     let [board, name, value] =
@@ -25,7 +26,7 @@ pub(super) async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'
         }
     };
     match done {
-        // The page gets the state from its events, like that of every other device.
+        // The web UI receives the new state through its event stream, as for any other device.
         Ok(()) => send_json(exchange, json!({})).await,
         Err(Fault::Refused(refusal)) => {
             send_json(exchange, json!({ "error": api.explain(refusal).text() })).await

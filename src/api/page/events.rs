@@ -1,18 +1,19 @@
-//! The event stream of one page: what it shows, and each change, as long as it is open.
+//! The server-sent event stream of one open web UI: the current state, and then every change.
 //!
 //! ```text
 //!   event: hello      {"board":"kitchen","token":"9f86.."}
 //!   event: boards     {"cluster":{..},"ids":["8e9e..",..],"changed":[{"id":"8e9e..",..}]}
-//!   event: devices    {"all":true,"items":[..]}          all of them; without `all`, changes. After one with `more`, the next goes on
-//!   event: services   the same
-//!   event: offline    [{"service":"web","board":"hall",..}]   the services of offline boards, whose keys may have expired
-//!   event: troubles   [{"host":"hall","why":".."}]       with boards: files and mirrors that fail
+//!   event: devices    {"all":true,"items":[..]}          all devices, or only changes if `all` is not set;
+//!                                                        with `more`, the list continues in the next event
+//!   event: services   like `devices`
+//!   event: offline    [{"service":"web","board":"hall",..}]   services of offline boards, whose keys may have expired
+//!   event: troubles   [{"host":"hall","why":".."}]       failing rendered files and mirrors; sent with `boards`
 //!   event: denied     {"show":"devices","why":".."}
-//!   event: keys       {}                                 something below the prefix has changed: the page reads it again
-//!   event: alive      {}                                 while nothing else happens
+//!   event: keys       {}                                 a key under the prefix has changed, so the UI reloads them
+//!   event: alive      {}                                 a keep-alive while nothing else happens
 //! ```
 //!
-//! Changes are collected for a moment, so that a page costs the same whatever other clients write.
+//! Changes are batched briefly, so that the cost of an open web UI does not depend on how much other clients write.
 
 use std::{
     collections::BTreeMap,
@@ -46,34 +47,35 @@ use crate::{
     types::{Bytes, Error, KeyRange, RangeRequest, Revision},
 };
 
-/// How often boards are looked at.
+/// How often the status of the boards is refreshed.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// A page that hears nothing for three of these shows that it is cut off.
+/// The keep-alive interval. After three intervals without an event, the web UI shows that it is disconnected.
 const ALIVE_EVERY: Duration = Duration::from_secs(5);
 
 /// Changes that follow each other within this time are sent together.
 const COLLECTED_FOR: Duration = Duration::from_millis(100);
 
-/// The same for the keys in view, which the page then reads again.
+/// The minimum time between two `keys` events, each of which makes the web UI reload the displayed keys.
 const KEYS_REST: Duration = Duration::from_secs(1);
 
-/// The most messages of a watch in one event, each of which the hub limits in size.
+/// The maximum number of watch messages in one event. The watch hub limits the size of each message.
 const MESSAGES_MAX: usize = 16;
 
-/// The most devices in one event.
+/// The maximum number of devices in one event.
 const DEVICES_MAX: usize = 200;
 
 const SERVICES_WATCH: WatchId = WatchId(0);
 
-/// Keys in view. Each of their watches ends with its first change.
+/// The key prefix that the web UI displays. Its watch is canceled at the first change and restarted after a pause.
 struct View {
     prefix: Bytes,
     watch: WatchId,
-    /// The next watch begins then, with this revision.
+    /// When to restart the watch, and after which revision.
     again: Option<(Instant, Revision)>,
 }
 
+/// The state of one event stream.
 struct Live<'a, 'x> {
     api: &'a Api,
     exchange: &'a mut Exchange<'x>,
@@ -83,11 +85,11 @@ struct Live<'a, 'x> {
     /// Devices, and which of them the client may read.
     #[cfg(feature = "gpio")]
     devices: Option<(Follower, Readable)>,
-    /// What the page has of the boards. `None`: it shows none.
+    /// The board status that was last sent. `None` if the web UI does not show boards.
     boards: Option<Rc<Seen>>,
-    /// The same for troubles.
+    /// The task failures that were last sent. `None` if the client may not read them.
     troubles: Option<Value>,
-    /// The prefix of the services that the page shows.
+    /// The prefix of the services that the web UI shows.
     services: Option<Bytes>,
     asking: Option<Job<()>>,
     look_at: Instant,
@@ -146,7 +148,7 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
         live.run().await
     };
     match result.await {
-        // The page connects again, and gets the reason if it lasts.
+        // The web UI reconnects, and gets the error again if it persists.
         Err(Fault::Refused(refusal)) => {
             live.send("trouble", &json!({ "why": api.explain(refusal).text() })).await?;
             Ok(live.exchange.finish().await?)
@@ -160,7 +162,7 @@ impl Live<'_, '_> {
         self.send_text(name, &data.to_string()).await
     }
 
-    /// `json` has no line ends, so it is one line of the event.
+    /// `json` must not contain line breaks, because it is sent as one `data` line.
     async fn send_text(&mut self, name: &str, json: &str) -> Result<(), Fault> {
         self.told_at = Instant::now();
         self.room.wait().await;
@@ -222,7 +224,7 @@ impl Live<'_, '_> {
         }
     }
 
-    /// Sends all services, and watches them from there on.
+    /// Sends all services, and starts watching for later changes.
     async fn begin_services(&mut self, caller: &Caller) -> Result<(), Fault> {
         let range = KeyRange::prefix(
             &readable(caller, SERVICES.as_bytes()).unwrap_or_else(|| SERVICES.as_bytes().into()),
@@ -248,7 +250,7 @@ impl Live<'_, '_> {
     }
 
     async fn look_at_keys(&mut self, prefix: Bytes, caller: &Caller) -> Result<(), Fault> {
-        // An access to one prefix begins there.
+        // For an access token that is limited to a prefix, start at that prefix.
         let prefix = readable(caller, &prefix).unwrap_or(prefix);
         let range = KeyRange::prefix(&prefix);
         if let Err(refusal) = self.api.authorize(caller, Needs::of(Need::Read(range.clone()))).await {
@@ -307,7 +309,7 @@ impl Live<'_, '_> {
         future::or(future::or(gone, asked), future::or(news, late)).await
     }
 
-    /// Looks at all boards, and tells what is new.
+    /// Refreshes the status of all boards, and sends what has changed.
     async fn look(&mut self) -> Result<(), Fault> {
         self.look_at = Instant::now() + LOOK_EVERY;
         if self.asking.is_none() {
@@ -338,7 +340,8 @@ impl Live<'_, '_> {
         self.send_text("boards", &event).await
     }
 
-    /// Sends a change together with those that follow soon. False: history is missing, so the page has to begin anew.
+    /// Sends a change, batched with the changes that follow shortly. Returns false if the history was compacted, in
+    /// which case the web UI has to reconnect.
     async fn tell(&mut self, first: WatchMessage) -> Result<bool, Fault> {
         let mut items: BTreeMap<Bytes, Value> = BTreeMap::new();
         let (mut message, mut count) = (Some(first), 0);
@@ -363,7 +366,7 @@ impl Live<'_, '_> {
         Ok(true)
     }
 
-    /// The watch rests, because one change is enough for the page to read the keys again.
+    /// Sends a `keys` event and pauses the watch, because one change is enough to make the web UI reload the keys.
     async fn keys_changed(&mut self, watch: WatchId, revision: Revision) -> Result<(), Fault> {
         let Some(view) = self.view.as_mut().filter(|view| view.watch == watch && view.again.is_none()) else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The files of the page, as the build script has packed them.
+//! Serves the web UI's static files, which the build script has compressed and embedded.
 
 use ring::digest::{SHA256, digest};
 
@@ -33,12 +33,13 @@ static FILES: &[File] = &[
     file!("/main.js", "text/javascript; charset=utf-8", "main.js"),
 ];
 
-/// Scripts and styles of this server alone; requests also to other boards, to see whether they answer; no frames, no forms that go elsewhere.
+/// Allows scripts and styles only from this server, and forbids frames and form submissions. Requests may also go to
+/// other boards, so that the web UI can check whether they respond.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' https:; img-src 'self'; \
                       manifest-src 'self'; form-action 'none'; \
                       frame-ancestors 'none'; base-uri 'none'";
 
-/// Does a browser ask for the page? Other programs get etcd's answer at `/`.
+/// Returns whether a browser is requesting the web UI at `/`. Other clients get the same response there as from etcd.
 pub(in crate::api) fn is_wanted(exchange: &Exchange<'_>) -> bool {
     const HTML: &[u8] = b"text/html";
     let accepts = |accept: &[u8]| accept.windows(HTML.len()).any(|part| part.eq_ignore_ascii_case(HTML));
@@ -99,7 +100,7 @@ mod tests {
         }
         let packed = FILES.iter().map(|file| file.bytes.len()).sum::<usize>();
         assert!(packed < 30 << 10, "{packed} bytes");
-        // gzip ends with the size of what it holds.
+        // A gzip stream ends with the uncompressed size.
         let size = |file: &File| u32::from_le_bytes(*file.bytes.last_chunk().expect("a trailer"));
         let unpacked = FILES.iter().map(size).sum::<u32>();
         assert!(unpacked < 100_000, "{unpacked} bytes");

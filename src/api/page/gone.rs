@@ -1,4 +1,5 @@
-//! Keys that were deleted, and whose values may still be in the history. There is no list of them: the history is read for it.
+//! Lists deleted keys whose values may still be in the history. The store has no index of deleted keys, so this scans
+//! the history.
 
 use std::{
     collections::BTreeMap,
@@ -15,13 +16,13 @@ use crate::{
     types::{Bytes, KeyRange, Revision, hex},
 };
 
-/// As many as a person reads.
+/// The maximum length of the list. People do not read more.
 const ENTRIES_MAX: usize = 100;
 
-/// A person waits no longer. It is enough for some hundred thousand changes.
+/// The time limit for the scan. People do not wait longer, and it is enough for a few hundred thousand changes.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Keys that are remembered while the history is read: a megabyte for names of usual length.
+/// The maximum number of deleted keys to track during the scan: about 1 MB for typical key lengths.
 const REMEMBERED_MAX: usize = 10_000;
 
 const WATCH: WatchId = WatchId(0);
@@ -36,7 +37,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let mut stream = api.member.watch_stream();
     let mut gone: BTreeMap<Bytes, Revision> = BTreeMap::new();
     stream.create(WATCH, changes_after(range.clone(), Revision(0)))?;
-    // The message with this id comes after all changes.
+    // The progress message with this ID arrives after all changes.
     let mut end = WatchId(1);
     stream.request_progress(end);
     loop {

@@ -1,4 +1,5 @@
-//! One key: its value, lease and history; and its changes, which hold only if it is still as the page shows it.
+//! The web UI's view of one key: its value, lease and history. An edit or deletion succeeds only if the key still has
+//! the revision that the web UI displays.
 
 use serde_json::{Value, json};
 
@@ -14,10 +15,10 @@ use crate::{
     },
 };
 
-/// The longest text that can be edited in a page. The whole of a longer value is at `/kv/`.
+/// The longest value that the web UI can edit. Longer values are available in full at `/kv/`.
 pub(super) const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// Versions in one answer: each is a read of its own.
+/// The maximum number of versions in one response. Each version takes a separate read.
 const VERSIONS_MAX: usize = 10;
 
 fn request(key: &Bytes, revision: Revision) -> RangeRequest {
@@ -30,7 +31,8 @@ async fn at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<RevReco
     Ok(slice.rows.iter().next().map(RevRecord::from))
 }
 
-/// The value as text, if it is one that the page can show whole. Its age is in seconds: a browser has a better clock than a board.
+/// Encodes a value: in full if it is editable text, otherwise only its start. The response has an age in seconds
+/// instead of a time, because a browser's clock is more reliable than a board's.
 fn value(api: &Api, row: &Record<'_>) -> Value {
     let whole =
         str::from_utf8(row.value).ok().filter(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0'));
@@ -62,7 +64,7 @@ pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>)
     send_json(exchange, answer).await
 }
 
-/// Only the leader counts the time of leases, so without one it is not known.
+/// Describes a lease. Only the leader tracks the remaining time, so it is unknown while there is no leader.
 async fn lease(api: &Api, id: LeaseId) -> String {
     let name = format!("lease {:016x}", id.0);
     match api.member.lease_time_to_live(id, false).await {
@@ -88,7 +90,7 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
         if versions.len() == VERSIONS_MAX {
             break None;
         }
-        // 0 would be the newest.
+        // Revision 0 would read the newest version.
         let found = if before > 1 { at(api, &key, Revision(before - 1)).await } else { Ok(None) };
         match found {
             Ok(Some(row)) => {
@@ -105,7 +107,7 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
     send_json(exchange, json!({ "versions": versions, "before": before, "end": end })).await
 }
 
-/// The key and the revision that the page shows; 0: there is no such key.
+/// Parses the key and the revision that the web UI displays. Revision 0 means that the key does not exist.
 fn shown(request: &Value) -> Result<(Bytes, Revision), Refusal> {
     let key = bytes_of(request["key"].as_str().unwrap_or_default())?;
     let revision = request["revision"].as_i64().filter(|revision| *revision >= 0).ok_or(Refusal::REVISION)?;

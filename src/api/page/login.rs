@@ -1,6 +1,7 @@
-//! A phone's one-time code, or a user's name and password, becomes a cookie.
+//! Logs a browser in: exchanges a one-time code, or a user's name and password, for a cookie.
 //!
-//! The cookie is sent to `/page/` only, over https, and for requests of the page itself. No script can read it.
+//! The browser sends the cookie only to `/page/`, and only with same-site requests. A cookie that was set over HTTPS is
+//! sent only over HTTPS. Scripts cannot read it.
 
 use serde_json::{Value, json};
 
@@ -11,10 +12,10 @@ use crate::{
     member::{InviteError, Login},
 };
 
-/// Browsers keep no cookie for longer than 400 days.
+/// The cookie's lifetime. Browsers keep cookies for at most 400 days.
 const KEPT_S: u32 = 400 * 86_400;
 
-/// Needs this path no credential?
+/// Returns whether `path` is served without a credential.
 pub(in crate::api) fn is_open(path: &str) -> bool {
     path == "/login" || files::find(path).is_some()
 }
@@ -29,7 +30,7 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), 
     let code = Credential::read(format!("Bearer {}", code.trim()).as_bytes()).ok_or_else(|| {
         wrong("this is no code: scan the one that `solder access new phone` shows on a board, or copy what follows # in its address")
     })?;
-    // A browser that comes from the page of another board, which has failed.
+    // The browser may be failing over from another board's web UI, see `onward`.
     if let Some(token) = api.page.onward.take(&code) {
         return grant(exchange, COOKIE, &token, json!({ "access": code.access() })).await;
     }
@@ -45,7 +46,7 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), 
     grant(exchange, COOKIE, &token, json!({ "access": opened.access() })).await
 }
 
-/// The login lasts as long as any other of this user.
+/// Logs in with a password. The login expires like any other login of this user.
 async fn sign_in(
     api: &Api,
     user: String,
@@ -59,7 +60,7 @@ async fn sign_in(
 }
 
 async fn grant(exchange: &mut Exchange<'_>, cookie: &str, token: &str, answer: Value) -> Result<(), Fault> {
-    // Browsers keep no secure cookie of a page that came by plain HTTP, as on the board itself.
+    // Browsers discard a `Secure` cookie that is set over plain HTTP, which is used on the board itself.
     let secure = if exchange.is_tls() { "Secure; " } else { "" };
     let cookie =
         format!("{cookie}={token}; Path=/page/; Max-Age={KEPT_S}; {secure}HttpOnly; SameSite=Strict");

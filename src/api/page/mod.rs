@@ -1,24 +1,26 @@
-//! The page that a browser gets at `/`: boards, devices, services and keys.
+//! The server side of the web UI at `/`, which shows boards, devices, services and keys.
 //!
 //! ```text
-//!   files      /, /page/style.css, ..      the page itself: plain files that are part of the binary; they need no credential
-//!   login      /page/login                 a phone's one-time code  -->  its cookie
-//!   events     /page/events?show=boards    what the page shows now, and each change, as server-sent events
-//!                                          boards, devices and services are as in `overview`
-//!   tree       /page/keys, /page/find      keys, a screenful at a time
-//!   key        /page/key, /page/history    one key: read, changed, deleted
+//!   files      /, /page/style.css, ..      static files embedded in the binary; they need no credential
+//!   login      /page/login                 exchanges a one-time code or a password for a cookie
+//!   events     /page/events?show=boards    the current state and every change, as server-sent events;
+//!                                          boards, devices and services have the format of `overview`
+//!   tree       /page/keys, /page/find      lists and searches keys, one screen at a time
+//!   key        /page/key, /page/history    reads, edits and deletes one key
 //!   gone       /page/gone                  deleted keys whose values may still be in the history
-//!   onward     /page/onward, /page/keep    one-time codes for the pages of other boards, for when this one fails
-//!   command    /page/device                switches an output, and waits for what its board says
-//!              /page/automation            checks an automation before the page writes its key
-//!   backup     /page/backup                the whole store as a file
-//!   code       /page/qr                    the modules of a QR code
-//!              /page/v3/..                 any call of the API, with the rights of this browser
+//!   onward     /page/onward, /page/keep    one-time codes for failing over to another board's web UI
+//!   command    /page/device                switches an output, and waits for its board to confirm
+//!              /page/automation            validates an automation before the web UI writes its key
+//!   backup     /page/backup                downloads a snapshot
+//!   code       /page/qr                    encodes a QR code
+//!              /page/v3/..                 any RPC, with this browser's permissions
 //! ```
 //!
-//! - Nothing here costs anything while no page is open.
-//! - Keys travel as hexadecimal digits, because they are any bytes. All texts are JSON, and the page shows them as text.
-//! - Only pages of this server itself are served, whatever `--cors` allows, and each change needs the token that `events` gives them.
+//! - This module uses no resources while no browser has the web UI open.
+//! - Keys are sent in hexadecimal, because they can contain any bytes. All text is sent as JSON, and the web UI renders
+//!   it as text, never as HTML.
+//! - Cross-origin requests are rejected, regardless of `--cors`. Every change also needs the CSRF token that the web UI
+//!   receives from `events`.
 
 mod backup;
 mod code;
@@ -55,15 +57,15 @@ use crate::{
     types::{Bytes, Error, hex},
 };
 
-/// The header with the token.
+/// The request header that carries the CSRF token.
 const TOKEN: &str = "solder-token";
 
-/// The largest body of a request: a value that the page can edit, as JSON.
+/// The maximum size of a request body: the longest editable value, escaped as JSON.
 const BODY_BYTES_MAX: usize = 6 * key::TEXT_BYTES_MAX + 4096;
 
-/// What the pages of this server share.
+/// State shared by all browsers that use this server's web UI.
 pub(super) struct State {
-    /// Other sites cannot read it, so they cannot change anything, even if a browser should let them send a request.
+    /// The CSRF token. Other sites cannot read it, so they cannot make changes even if a browser sends their request.
     token: String,
     onward: onward::Onward,
 }
@@ -141,7 +143,7 @@ fn has_token(api: &Api, exchange: &Exchange<'_>) -> bool {
     exchange.header(TOKEN) == Some(api.page.token.as_bytes())
 }
 
-/// The body of a request, which is one JSON object.
+/// Reads the request body, which must be one JSON object.
 async fn body(exchange: &mut Exchange<'_>) -> Result<Value, Fault> {
     let body = exchange.body(BODY_BYTES_MAX).await.map_err(|error| match error {
         crate::http::BodyError::Closed => Fault::Closed,
@@ -158,7 +160,7 @@ fn bytes_of(digits: &str) -> Result<Bytes, Refusal> {
     bytes.map(Bytes::from).ok_or_else(|| wrong("a key is given as hexadecimal digits"))
 }
 
-/// A key in the query. Empty if it is not there.
+/// Decodes a hexadecimal key from the query. A missing parameter is the empty key.
 fn key_in(query: &Query, name: &str) -> Result<Bytes, Refusal> {
     bytes_of(query.first(name).unwrap_or_default())
 }

@@ -1,13 +1,13 @@
-//! The way on when this board fails: the pages of the other boards, each with a one-time code for this browser.
+//! Failover for the web UI. The browser gets the URLs of the other boards in advance, each with a one-time login code.
 //!
 //! ```text
 //!   browser --/page/onward--> this board --/page/keep, with the browser's credential--> each other board
 //!      <-- addresses with codes --'  <-------------- code ------------------------------------'
 //!
-//!   browser --the code, once this board is gone--> hall, which gives the credential back as a cookie
+//!   browser --the code, once this board is offline--> another board, which returns the credential as a cookie
 //! ```
 //!
-//! Codes are kept in memory for a day, and each works once. So a board that was started anew knows none.
+//! A code works once and expires after a day. Codes are kept only in memory, so a board forgets them when it restarts.
 
 use std::{
     cell::RefCell,
@@ -26,17 +26,18 @@ use crate::{
 
 const KEPT_FOR: Duration = Duration::from_secs(86_400);
 
-/// Some for each phone of a large house. The oldest go first.
+/// Enough for a few codes for each phone in a large household. The oldest code is evicted first.
 const KEPT_MAX: usize = 100;
 
 struct Kept {
-    /// With the name of the access.
+    /// The one-time code, with the name of the access token.
     code: Credential,
-    /// What the cookie of the browser holds.
+    /// The value of the browser's cookie.
     token: String,
     since: Instant,
 }
 
+/// The one-time codes that this board has issued for other boards' browsers.
 #[derive(Default)]
 pub(super) struct Onward(RefCell<VecDeque<Kept>>);
 
@@ -49,7 +50,7 @@ impl Onward {
         kept.push_back(one);
     }
 
-    /// The cookie for a code. It works once.
+    /// Redeems a code and returns the cookie value. Each code works once.
     pub(super) fn take(&self, code: &Credential) -> Option<String> {
         let mut kept = self.0.borrow_mut();
         kept.retain(|one| one.since.elapsed() < KEPT_FOR);
@@ -60,7 +61,7 @@ impl Onward {
     }
 }
 
-/// Another board asks for a code for one of its browsers.
+/// Handles another board's request to issue a code for one of its browsers.
 pub(super) async fn keep(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
     if !matches!(caller, Caller::Access(granted) if granted.credential.is_board()) {
         return Err(told("only another board may ask for this").into());
@@ -75,7 +76,8 @@ pub(super) async fn keep(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     send_json(exchange, answer).await
 }
 
-/// The pages on which this browser can go on. None without a cookie: then it needs none, or has another way in.
+/// Lists the URLs to which this browser can fail over. The list is empty for a browser without an access token cookie,
+/// which either needs no credential or logs in another way.
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
     let own = match caller {
         Caller::Access(granted) => granted.credential.of_cookie(),

@@ -1,4 +1,5 @@
-//! A part of the build script: packs the files of the page, so that they are in the binary as browsers take them.
+//! Part of the build script: bundles, minifies and compresses the web UI's files, so that the server can embed them and
+//! send them unchanged.
 
 use std::{
     env, fs, io,
@@ -10,7 +11,7 @@ use zopfli::{Format, Options};
 
 const PAGE: &str = "src/api/page/files";
 
-/// Compressed, as browsers take them. All scripts are one: a page that has to ask for twenty files is late on Wi-Fi.
+/// Writes the gzipped files to `OUT_DIR`. All scripts are bundled into one, because twenty requests are slow on Wi-Fi.
 pub(crate) fn pack() -> io::Result<()> {
     println!("cargo::rerun-if-changed={PAGE}");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));
@@ -39,7 +40,8 @@ pub(crate) fn pack() -> io::Result<()> {
     Ok(())
 }
 
-/// Adds a module behind those that it imports, without comments and indentation. So no two modules may use the same name at their top.
+/// Appends a module after its imports, without comments and indentation. All modules end up in one scope, so their
+/// top-level names must be unique.
 fn join(name: &str, script: &mut String, joined: &mut Vec<String>) -> io::Result<()> {
     if joined.iter().any(|one| one == name) {
         return Ok(());
@@ -61,10 +63,11 @@ fn join(name: &str, script: &mut String, joined: &mut Vec<String>) -> io::Result
     Ok(())
 }
 
-/// Removes blanks, line breaks and trailing separators that have no meaning. Strings, templates and regular expressions are unchanged.
+/// Removes insignificant spaces, line breaks and trailing separators. Leaves strings, templates and regular expressions
+/// unchanged.
 fn compact_script(script: &str) -> String {
     let is_word = |letter: char| letter.is_alphanumeric() || "_$".contains(letter);
-    // What ends each construct that is open, the innermost last.
+    // `ends` is the stack of closing delimiters for the open constructs.
     let (mut compact, mut ends) = (String::new(), Vec::new());
     let mut letters = script.chars().peekable();
     while let Some(letter) = letters.next() {
@@ -95,7 +98,7 @@ fn compact_script(script: &str) -> String {
     compact
 }
 
-/// Removes comments, each of which has a line of its own, and blanks.
+/// Removes whitespace and comments from CSS. Each comment must be on its own line.
 fn compact_style(style: &str) -> String {
     let rules: String = style.lines().map(str::trim).filter(|line| !line.starts_with("/*")).collect();
     let shorter = [(" {", "{"), ("{ ", "{"), (": ", ":"), (", ", ","), ("; ", ";"), (";}", "}")];

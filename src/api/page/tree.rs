@@ -1,6 +1,7 @@
-//! Keys as a tree: what lies below a prefix, up to the next `/`, a screenful at a time; and a search.
+//! The web UI's key browser. It lists the keys under a prefix as a tree, with `/` separating folders, one screen at a
+//! time. It also searches key names.
 //!
-//! A folder costs one short read, however many keys are in it: the next read begins behind it.
+//! A folder costs one short read however many keys it contains, because the next read starts after the folder.
 
 use memchr::memmem;
 use serde_json::{Value, json};
@@ -14,20 +15,20 @@ use crate::{
 /// A screenful on a desktop.
 const ENTRIES_MAX: usize = 100;
 
-/// Rows of one read. More would be read in vain where folders follow each other.
+/// The number of rows per read. More rows would be wasted when one folder follows another.
 const ROWS: i64 = 50;
 
-/// Values count, too: an answer ends early where they are large.
+/// The limit on the bytes read for one response, including values. Large values end a response early.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// The beginning of a value that the list shows.
+/// The length of the value preview in the list.
 const VALUE_BYTES: usize = 120;
 
-/// The keys that one request of a search looks at. The page goes on by itself.
+/// The number of keys that one search request scans. The web UI requests the rest automatically.
 const SEARCHED_MAX: usize = 20_000;
 const FOUND_MAX: usize = 50;
 
-/// The entries of one answer, and where the next one begins.
+/// The entries of one response, and the key at which the next response starts.
 #[derive(Default)]
 struct Listed {
     entries: Vec<Value>,
@@ -36,7 +37,7 @@ struct Listed {
 
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
     let query = query::strict(exchange.query(), &["below", "from"])?;
-    // An access to one prefix begins there.
+    // For an access token that is limited to a prefix, start at that prefix.
     let asked = key_in(&query, "below")?;
     let prefix = readable(caller, &asked).unwrap_or(asked);
     let range = KeyRange::prefix(&prefix);
@@ -68,7 +69,7 @@ async fn read(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listed, E
                 }
                 if listed.entries.len() >= ENTRIES_MAX || bytes > BYTES_MAX {
                     listed.next = Some(row.key.into());
-                    // Even a single value may be as large as that.
+                    // A single value can exceed the limit, so always return at least one entry.
                     if !listed.entries.is_empty() {
                         return Ok(listed);
                     }
@@ -86,7 +87,7 @@ async fn read(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listed, E
         }
         if let Some(folder) = folder {
             let behind = KeyRange::prefix(&folder).range_end;
-            // There is no key behind the last prefix of all.
+            // No key sorts after the last possible prefix.
             if behind[..] == [0] {
                 return Ok(listed);
             }
@@ -98,7 +99,7 @@ async fn read(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listed, E
     }
 }
 
-/// The folder right below the prefix in which the key lies, with its `/`.
+/// Returns the folder directly under `prefix` that contains `key`, including the trailing `/`.
 fn folder_of(prefix: &[u8], key: &[u8]) -> Option<Bytes> {
     let end = key[prefix.len()..].iter().position(|&byte| byte == b'/')?;
     Some(Bytes::from(&key[..=prefix.len() + end]))
@@ -120,7 +121,7 @@ fn entry(prefix: &[u8], folder: Option<&[u8]>, row: &Record<'_>) -> Value {
     }
 }
 
-/// Bytes that are no text become question marks.
+/// Converts bytes to text. Invalid UTF-8 becomes replacement characters.
 pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

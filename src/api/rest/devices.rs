@@ -1,16 +1,16 @@
 //! `/devices`: the lamps, buttons and sensors of all boards, as JSON.
 //!
-//! | request | |
+//! | request | effect |
 //! |---|---|
-//! | `GET /devices` | all devices and boards; also without the majority, with the other boards' last states |
-//! | `GET /devices/kitchen/lamp` | one |
-//! | `PUT /devices/kitchen/lamp` with `on`, `off`, `40%`, `toggle`, `press`, `input pull-up` | is answered once the device has done it |
+//! | `GET /devices` | lists all devices and boards; without a quorum, other boards show their last known states |
+//! | `GET /devices/kitchen/lamp` | returns one device |
+//! | `PUT /devices/kitchen/lamp` with `on`, `off`, `40%`, `toggle`, `press`, `input pull-up` | responds when done |
 //! | `PUT /devices/garage/door` with `pulse` | triggers a momentary output |
-//! | the same with `on for 10min`, or with `on` and `?for=10min` | switches on, and off again after that time |
-//! | the same with `?when=back` | a board that is away does it when it is back |
-//! | `DELETE /devices/kitchen/lamp` | withdraws a command that waits |
+//! | `PUT` with `on for 10min`, or with `on` and `?for=10min` | switches on, and off again after that time |
+//! | `PUT` with `?when=back` | an offline board executes the command when it is back online |
+//! | `DELETE /devices/kitchen/lamp` | withdraws a pending command |
 //!
-//! For clients that send no body, `?command=on` does the same.
+//! Clients that cannot send a body can use `?command=on` instead.
 
 use std::time::Duration;
 
@@ -36,10 +36,10 @@ use crate::{
 
 const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
 
-/// The most sentences about what points nowhere.
+/// The maximum number of notes about dangling references.
 const NOTES_MAX: usize = 20;
 
-/// How long a button is held, if the client does not say it.
+/// How long `press` holds a button by default.
 pub(in crate::api) const HELD: Duration = Duration::from_millis(200);
 const HELD_MAX: Duration = Duration::from_secs(60);
 
@@ -86,10 +86,10 @@ async fn read(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_
     send_json(exchange, text.expect("texts and numbers")).await
 }
 
-/// What the client may read of all devices. `is_newest`: with every change that was acknowledged before.
+/// Returns the devices that the client may read. With `is_newest`, the result includes every acknowledged change.
 pub(in crate::api) async fn overview(api: &Api, caller: &Caller, is_newest: bool) -> Result<Overview, Fault> {
     let readable = Readable::of(api, caller).await?;
-    // A board's own devices obey at once, also while it does not know yet that it is cut off.
+    // Commands skip the read barrier, so local devices react immediately, even before the board notices it is cut off.
     let house = if is_newest { view(api)?.read().await? } else { view(api)?.look().await? };
     let mut overview = house.overview();
     if matches!(caller, Caller::Open) {
@@ -108,17 +108,17 @@ pub(in crate::api) async fn overview(api: &Api, caller: &Caller, is_newest: bool
     Ok(overview)
 }
 
-/// The devices, and lists of boards, that a client may read.
+/// The devices, and the per-board lists, that a client may read.
 pub(in crate::api) enum Readable {
     All,
-    /// Those whose keys begin with this.
+    /// The devices whose keys start with this prefix.
     Below(Bytes),
-    /// By the user's roles.
+    /// The devices that this user's roles permit.
     Of(String),
 }
 
 impl Readable {
-    /// Refused: there are none.
+    /// Fails if the client may not read any device.
     pub(in crate::api) async fn of(api: &Api, caller: &Caller) -> Result<Readable, Refusal> {
         let all = KeyRange::prefix(DEVICES.as_bytes());
         match caller {
@@ -136,7 +136,7 @@ impl Readable {
     /// `name`: `kitchen/lamp`, or `kitchen` for the list of that board.
     pub(in crate::api) fn has(&self, api: &Api, name: &str) -> bool {
         let key = format!("{DEVICES}{name}");
-        // The list of a board is for those that may read all its devices.
+        // A board's list requires permission to read all its devices.
         let range = if name.contains('/') {
             KeyRange::single(key.as_bytes())
         } else {
@@ -150,7 +150,7 @@ impl Readable {
     }
 }
 
-/// What points nowhere since a board or device was renamed or removed.
+/// Describes the wires and access tokens that refer to a renamed or removed board or device.
 fn notes(api: &Api, house: &House) -> Vec<String> {
     let boards: dangling::Boards =
         house.boards().map(|(board, list)| (board.to_owned(), list.and_then(dangling::names))).collect();
@@ -202,7 +202,7 @@ async fn cancel(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<
     send_json(exchange, json!({ "device": device.to_string() })).await
 }
 
-/// Withdraws a command that its board has not seen.
+/// Withdraws a command that the device's board has not seen yet.
 pub(in crate::api) async fn withdraw(api: &Api, caller: &Caller, device: &DeviceName) -> Result<(), Fault> {
     api.authorize(caller, Needs::of(Need::Delete(KeyRange::single(device.key(&Part::Set))))).await?;
     match view(api)?.cancel(device).await {
@@ -212,7 +212,7 @@ pub(in crate::api) async fn withdraw(api: &Api, caller: &Caller, device: &Device
     }
 }
 
-/// Lets a device do something, and waits for what comes of it.
+/// Sends a command to a device and waits for the result.
 pub(in crate::api) async fn order(
     api: &Api,
     caller: &Caller,
@@ -236,7 +236,7 @@ pub(super) fn refusal(device: &DeviceName, failure: Failure) -> Refusal {
     }
 }
 
-/// The client of a request, for devices.
+/// Describes the client of a request to the device layer. `open` is the name for a client without a credential.
 pub(in crate::api) fn client(api: &Api, caller: &Caller, exchange: &Exchange<'_>, open: &str) -> Client {
     let is_here = matches!(caller, Caller::Open) && exchange.peer().is_loopback();
     Client { name: client_name(api, caller, open), is_here }
@@ -246,7 +246,7 @@ pub(in crate::api) fn view(api: &Api) -> Result<&View, Refusal> {
     api.devices.as_ref().ok_or_else(|| Refusal::told(Code::Unimplemented, "this server has no devices"))
 }
 
-/// Errors: a sentence with an example.
+/// Parses a device command. The error is a message with an example.
 pub(in crate::api) fn command(text: &str) -> Result<Command, String> {
     let bare = input::bare(text).to_ascii_lowercase();
     Ok(match bare.split_once(' ').unwrap_or((&bare, "")) {

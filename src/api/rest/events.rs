@@ -12,11 +12,14 @@
 //! id: 9
 //! ```
 //!
-//! - The last event of a revision has its id, so that a client that reconnects with it in `Last-Event-ID` misses nothing.
-//! - `?rev=8` starts at a past revision. `Last-Event-ID` takes precedence: a browser reconnects with the original address.
-//! - Without events, a comment and an id every 15 seconds keep the connection open and the client's place up to date.
-//! - `event: compacted` is the last one: the events before the revision in its data are gone. To continue with the rest,
-//!   reconnect with its id.
+//! - The last event of a revision carries the revision as its id. A client that reconnects with that id in
+//!   `Last-Event-ID` misses nothing.
+//! - `?rev=8` starts at a past revision. `Last-Event-ID` takes precedence, because a browser reconnects with the
+//!   original URL.
+//! - While there are no events, the server sends a comment and an id every 15 seconds. They keep the connection open
+//!   and the client's position up to date.
+//! - `event: compacted` ends the stream: the events before the revision in its data no longer exist. To receive the
+//!   remaining events, reconnect with its id.
 
 use std::time::Duration;
 
@@ -74,7 +77,7 @@ pub(in crate::api) async fn watch(
         };
         let message = match message {
             Ok(message) => message,
-            // When the client reconnects, the status has the error.
+            // When the client reconnects, it gets the error as an HTTP status.
             Err(error) => {
                 exchange.chunk(format!(": {error}\n\n").as_bytes()).await?;
                 return Ok(exchange.finish().await?);
@@ -98,7 +101,7 @@ pub(in crate::api) async fn watch(
     }
 }
 
-/// The revision after the last one that the client has seen, if it sends that.
+/// Returns the revision after the one in `Last-Event-ID`, if the client sent that header.
 fn resumed(exchange: &Exchange<'_>) -> Result<Option<Revision>, Refusal> {
     let Some(id) = exchange.header("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
     let id = std::str::from_utf8(id).ok().and_then(|text| text.trim().parse::<i64>().ok());
@@ -131,7 +134,7 @@ fn text_of(events: &[SharedEvent], open: Option<Revision>) -> Vec<u8> {
     out
 }
 
-/// The last event of a revision has its id.
+/// Pairs each event with its id. Only the last event of a revision has one.
 fn with_ids(
     events: &[SharedEvent],
     open: Option<Revision>,
@@ -155,7 +158,7 @@ fn has_large(events: &[SharedEvent]) -> bool {
     events.iter().any(|event| event.record.value.len() >= LARGE_BYTES)
 }
 
-/// The text of large events is never in memory as a whole.
+/// Sends events in chunks, so that the text of a large event is never in memory whole.
 async fn send_large(
     exchange: &mut Exchange<'_>,
     events: &[SharedEvent],

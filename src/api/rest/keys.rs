@@ -2,21 +2,27 @@
 //!
 //! The key is everything after `/kv/`, percent-decoded and otherwise unchanged: `/kv//boards/a` is the key `/boards/a`.
 //!
-//! | request | answer |
+//! | request | response |
 //! |---|---|
 //! | `GET /kv/a` | the value; 404 if there is none. `ETag` is the key's mod revision |
 //! | `GET /kv/a/?prefix` | one JSON line for each key with this prefix (see `line`), in order of keys |
 //! | `GET /kv/a?watch`, `?watch&prefix` | server-sent events (see `events`) |
 //! | `PUT /kv/a` | stores the body; `ETag` is its revision |
-//! | `PUT /kv/devices/<this board>/lamp/set` | ... also without a leader, for outputs of this board: 202 |
-//! | `PUT /kv/a?ttl=10s` | ... until that time has passed: the key gets a lease of its own. The lease of a replaced value expires by itself, and deletes nothing |
+//! | `PUT /kv/devices/<this board>/lamp/set` | also works without a leader for this board's outputs: 202 |
+//! | `PUT /kv/a?ttl=10s` | stores the body under a new lease. A replaced value's lease expires and deletes nothing |
 //! | `DELETE /kv/a` | 404 if there was none |
 //! | `DELETE /kv/a/?prefix` | `{"deleted":3}` |
 //!
-//! `If-Match: "7"` (or `"7", "9"`; or `*`: the key exists) and `If-None-Match: *` (it does not exist) make a PUT or DELETE conditional: 412 if
-//! the condition does not hold. `If-None-Match: "7"` makes a GET respond with 304 if nothing has changed.
+//! These headers make a PUT or DELETE conditional, with status 412 if the condition does not hold:
 //!
-//! A refusal is one line of text. Unknown parameters are refused too: a misspelt `ttl` would otherwise keep a value for ever.
+//! - `If-Match: "7"` or `If-Match: "7", "9"`: the key has one of these mod revisions.
+//! - `If-Match: *`: the key exists.
+//! - `If-None-Match: *`: the key does not exist.
+//!
+//! A GET with `If-None-Match: "7"` returns 304 if the key has not changed.
+//!
+//! An error response is one line of text. Unknown parameters are rejected, because a value with a misspelt `ttl` would
+//! otherwise never expire.
 
 use crate::{
     api::{
@@ -38,10 +44,10 @@ const SLICE_BYTES: usize = 64 << 10;
 
 const VALUE_TYPE: &str = "application/octet-stream";
 const LINES_TYPE: &str = "application/x-ndjson";
-/// Lets scripts of pages that `--cors` allows read it.
+/// Lets scripts from the origins that `--cors` allows read the `ETag`.
 const FOR_PAGES: (&str, &str) = ("Access-Control-Expose-Headers", "ETag");
 
-/// If a browser should show a value in spite of its type, no script in it runs.
+/// Prevents scripts from running if a browser renders a value despite its content type.
 const SANDBOX: (&str, &str) = ("Content-Security-Policy", "sandbox");
 
 /// `curl -d` sends a POST by default.
@@ -59,7 +65,7 @@ enum Condition {
     Exists,
     Absent,
     Revision(Revision),
-    /// One of several, or of none: only weak tags were given, which never match (RFC 9110 section 13.1.1).
+    /// Any of these revisions. The list is empty if all tags were weak, which never match (RFC 9110 section 13.1.1).
     OneOf(Vec<Revision>),
 }
 
@@ -162,7 +168,7 @@ async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Result
     }
 }
 
-/// Sends what is collected, if it is enough.
+/// Sends the buffer if it holds at least one slice.
 async fn spill(exchange: &mut Exchange<'_>, head: Head<'_>, out: &mut Vec<u8>) -> Result<(), Closed> {
     if out.len() < SLICE_BYTES {
         return Ok(());
@@ -214,7 +220,7 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     }
 }
 
-/// The output of this board that the key commands, if the board is cut off and cannot write the key.
+/// Returns the local output that `key` commands, if this board is cut off from the cluster and cannot write the key.
 #[cfg(feature = "gpio")]
 fn output_here<'a>(api: &'a Api, key: &[u8]) -> Option<(&'a crate::devices::Handle, String)> {
     use crate::device::{DeviceName, Part};
@@ -224,7 +230,7 @@ fn output_here<'a>(api: &'a Api, key: &[u8]) -> Option<(&'a crate::devices::Hand
     (is_here && part == Part::Set).then_some((own, device.name))
 }
 
-/// Without the majority, a board still obeys commands for its own devices.
+/// Executes a command for a local output. A board does this even without a quorum.
 #[cfg(feature = "gpio")]
 async fn command(
     api: &Api,
@@ -265,7 +271,7 @@ async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<
     Ok(())
 }
 
-/// The outcome of the last operation; `None`: the condition does not hold, and nothing was done.
+/// Runs the operations if the condition holds, and returns the outcome of the last one. Otherwise returns `None`.
 async fn propose(
     api: &Api,
     condition: &Condition,
@@ -275,7 +281,8 @@ async fn propose(
     let Condition::OneOf(revisions) = condition else {
         return propose_once(api, condition, range, success).await;
     };
-    // A comparison has one revision: the key's own, if it is among them. If that has changed meanwhile, the new one may be, too.
+    // A comparison takes only one revision, so use the key's current revision if it is in the list. If the key changes
+    // in between, retry, because the new revision may also be in the list.
     let mut tried = None;
     loop {
         let own = modified(api, &range).await?.filter(|own| revisions.contains(own) && tried != Some(*own));
@@ -341,7 +348,7 @@ fn condition_of(if_match: Option<&[u8]>, if_none_match: Option<&[u8]>) -> Result
     }
 }
 
-/// The revision that a tag stands for. `None`: the tag is weak.
+/// Parses an entity tag as a revision. Returns `None` for a weak tag.
 fn revision_of(tag: &[u8]) -> Result<Option<Revision>, Refusal> {
     let (is_weak, tag) = tag.strip_prefix(b"W/").map_or((false, tag), |tag| (true, tag));
     let digits = tag.strip_prefix(b"\"").and_then(|tag| tag.strip_suffix(b"\""));

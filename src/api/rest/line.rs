@@ -1,4 +1,4 @@
-//! A key as one line of JSON, for people and shell scripts.
+//! Encodes a key and its value as one line of JSON, for people and shell scripts.
 //!
 //! ```text
 //! {"key":"boards/a","value":"on","rev":7}
@@ -10,10 +10,10 @@ use std::iter::once;
 
 use crate::{rpc, store::Record};
 
-/// The bytes of a large text in one piece.
+/// The size of the chunks into which a large text value is split.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// The same in pieces, for a value that is too large to be in memory a second time as a whole.
+/// Like `write`, but returns the line in chunks, for a value that is too large to copy in memory.
 pub(in crate::api) fn pieces<'a>(record: &Record<'a>) -> Box<dyn Iterator<Item = Vec<u8>> + 'a> {
     let (mut before, text) = (Vec::new(), std::str::from_utf8(record.value).ok());
     before.push(b'{');
@@ -28,7 +28,7 @@ pub(in crate::api) fn pieces<'a>(record: &Record<'a>) -> Box<dyn Iterator<Item =
     }
 }
 
-/// A long string in pieces, without its quotes.
+/// Encodes a long string as JSON in chunks, without the quotes.
 fn text_pieces(mut rest: &str) -> impl Iterator<Item = Vec<u8>> {
     std::iter::from_fn(move || {
         if rest.is_empty() {

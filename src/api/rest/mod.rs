@@ -1,4 +1,4 @@
-//! What is below a path of its own, for curl and scripts: plain values and JSON.
+//! REST endpoints for curl and scripts: `/kv`, `/devices`, `/services` and `/self`. They use raw values and plain JSON.
 
 #[cfg(feature = "gpio")]
 pub(super) mod devices;
@@ -12,7 +12,7 @@ use std::borrow::Cow;
 
 use crate::api::forms::{Code, Refusal};
 
-/// What the client has sent is wrong.
+/// Returns an `InvalidArgument` error.
 pub(super) fn wrong(why: impl Into<Cow<'static, str>>) -> Refusal {
     Refusal::told(Code::InvalidArgument, why)
 }

@@ -1,12 +1,14 @@
-//! `/self`: a program asks the board on which it runs what belongs to it. It works without a leader, too.
+//! `/self`: lets a program read the name, addresses, services and settings of the board that it runs on. This also
+//! works without a leader.
 //!
 //! ```text
 //! GET /self                      {"board":"kitchen","addresses":[..],"services":{..},"settings":{"interval":"5"},"revision":17}
 //! GET /self/settings/interval    5
-//! GET /self?wait=17              answers once something in it has changed after revision 17; ?wait: from now on
+//! GET /self?wait=17              responds when any of this has changed after revision 17; ?wait alone: after now
 //! ```
 //!
-//! A setting is the key `settings/<board>/interval`, or `settings/all/interval` for all boards that have none of their own.
+//! A setting is stored in the key `settings/<board>/interval`. The key `settings/all/interval` is the default for all
+//! boards.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +47,7 @@ pub(in crate::api) async fn handle(
     text::conclude(api, result, exchange).await
 }
 
-/// What belongs to this board: settings for all, its own, and services.
+/// Returns the ranges that `/self` reads: the default settings, the board's own settings, and the services.
 fn ranges(board: &str) -> [KeyRange; 3] {
     let below = [format!("{SETTINGS}all/"), format!("{SETTINGS}{board}/"), SERVICES.to_owned()];
     below.map(|below| KeyRange::prefix(below.as_bytes()))
@@ -92,11 +94,11 @@ fn wants_text(exchange: &Exchange<'_>) -> bool {
 async fn own(api: &Api, board: &str) -> Result<Value, Error> {
     let (mut settings, mut services) = (BTreeMap::new(), BTreeMap::new());
     let mut newest = Revision(0);
-    // Its own settings come later, and replace those for all.
+    // The board's own settings are read second, so they override the defaults.
     for range in ranges(board) {
         let below = range.key.len();
         let (rows, revision) = api.member.read_here(range).await?;
-        // The oldest: what came between two of the reads is reported by the next `?wait`.
+        // Report the oldest revision, so that the next `?wait` sees a change that happened between two reads.
         newest = if newest == Revision(0) { revision } else { newest.min(revision) };
         for row in rows {
             if !row.key.starts_with(SERVICES.as_bytes()) {
@@ -122,7 +124,7 @@ async fn own(api: &Api, board: &str) -> Result<Value, Error> {
 
 /// Waits until something that belongs to the board has changed after a revision.
 async fn wait(api: &Api, board: &str, after: Revision, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
-    // The revision is of a store that this one has replaced, so what the program knows may be wrong.
+    // A future revision comes from a store that has since been replaced, so the client's data may be wrong.
     if after > api.member.header().revision {
         return Ok(());
     }
@@ -143,7 +145,7 @@ async fn wait(api: &Api, board: &str, after: Revision, exchange: &mut Exchange<'
     }
 }
 
-/// One line a value, for shells: `settings/interval=5`.
+/// Formats one value per line, for shell scripts: `settings/interval=5`.
 fn lines(value: &Value) -> String {
     fn write(value: &Value, path: &str, out: &mut String) {
         let below = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}/{name}") };

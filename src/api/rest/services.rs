@@ -1,11 +1,11 @@
-//! `/services`: what runs where, and what this board itself serves.
+//! `/services`: lists which services run on which boards, and registers services on this board.
 //!
-//! | request | |
+//! | request | effect |
 //! |---|---|
-//! | `GET /services`, `GET /services/web` | all instances that are known here, also without a leader |
-//! | `PUT /services/web` with `port=8080&check=/health`, or the same as JSON | this board serves it from now on |
-//! | `DELETE /services/web` | it does no longer; with `?temporary` only if the service is that |
-//! | `PUT /services/web/pass`, `PUT /services/web/fail` with a reason | the service says how it is |
+//! | `GET /services`, `GET /services/web` | lists the instances that this board knows, even without a leader |
+//! | `PUT /services/web` with `port=8080&check=/health`, or the same as JSON | registers the service on this board |
+//! | `DELETE /services/web` | removes the service; with `?temporary`, only if it is a temporary service |
+//! | `PUT /services/web/pass`, `PUT /services/web/fail` with a reason | reports the service's health |
 
 use std::collections::BTreeMap;
 
@@ -71,7 +71,7 @@ async fn list(
     Ok(exchange.reply(text::json_head(&[text::NO_SNIFF]), &text).await?)
 }
 
-/// `health`: `pass` or `fail`, where the service says how it is.
+/// Adds or removes a service, or reports its health if `health` is `pass` or `fail`.
 async fn change(
     api: &Api,
     caller: &Caller,
@@ -109,10 +109,10 @@ async fn change(
     Ok(exchange.reply(text_head(status), text.as_bytes()).await?)
 }
 
-/// These may come several times, as `curl -d tags=a -d tags=b` sends them.
+/// The parameters that may be repeated, as in `curl -d tags=a -d tags=b`.
 const LISTS: [&str; 2] = ["tags", "meta"];
 
-/// The query and the body of a request, which may both describe the service.
+/// Merges the query and the body of a request, which may both describe the service.
 fn described(query: Option<&str>, body: &str) -> Result<BTreeMap<String, String>, String> {
     let mut all: BTreeMap<String, String> = BTreeMap::new();
     for (key, value) in form(query.unwrap_or_default())?.into_iter().chain(pairs(body.trim())?) {

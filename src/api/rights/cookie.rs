@@ -1,4 +1,4 @@
-//! The cookie of a phone or a browser, which stands for an access, or for the login of a user.
+//! Parses the web UI's cookies, which hold either an access token or a user's login token.
 
 use crate::{
     auth::{BROWSER, Credential},

@@ -1,15 +1,16 @@
-//! Where authentication is enabled: which client a request is from.
+//! Identifies the client of a request when authentication is enabled.
 //!
 //! ```text
-//!   Authorization: Basic ..             an access, or a user's name and password
-//!   Authorization: .., Bearer ..        an access, or the token of a login
-//!   Grpc-Metadata-Token: ..             the same, as etcd's clients know it
-//!   Cookie: ..                          an access, or the token of a login, for the page
-//!   Sec-WebSocket-Protocol: Bearer, ..  the same, from scripts in browsers
-//!   (none)                              the user that the client's certificate names
+//!   Authorization: Basic ..             an access token, or a user's name and password
+//!   Authorization: .., Bearer ..        an access token or a login token
+//!   Grpc-Metadata-Token: ..             an access token or a login token, from etcd clients
+//!   Cookie: ..                          an access token or a login token, from the web UI
+//!   Sec-WebSocket-Protocol: Bearer, ..  an access token or a login token, from scripts in browsers
+//!   (none)                              the user named in the client certificate
 //! ```
 //!
-//! A client that shows nothing valid is not refused here: some calls need nothing, and each kind of call has its own error.
+//! A client without a valid credential is identified as `Caller::Stranger` instead of being rejected. Some calls need
+//! no credential, and each kind of call has its own error.
 
 use super::{
     cookie::user_token,
@@ -30,7 +31,7 @@ use crate::{
 };
 
 impl Api {
-    /// Serves a request as long as its client may make it.
+    /// Identifies the client, and serves the request for as long as the client has permission.
     pub(in crate::api) async fn serve_identified(
         &self,
         route: Route,
@@ -38,7 +39,7 @@ impl Api {
     ) -> Result<(), Closed> {
         let caller = self.identify(&route, &exchange.requester()).await;
         match &caller {
-            // Accesses do not depend on users and their revision.
+            // Access tokens do not depend on users or on the auth revision.
             Caller::Access(_) => self.member.allow(None),
             Caller::Stranger(refusal) if needs_login(&route, exchange) => {
                 return unauthorized(&route, exchange, &for_browsers(refusal)).await;
@@ -60,7 +61,7 @@ impl Api {
         let Some(header) = header else {
             let token = user_token(requester).filter(|_| matches!(route, Route::Browser(_)));
             return match token {
-                // It ends by itself, and then the page asks again.
+                // When the login expires, the web UI asks for the password again.
                 Some(token) => self.login_of(token).await.map_or_else(stranger, user),
                 None => self.by_certificate(requester),
             };
@@ -85,7 +86,8 @@ impl Api {
         }
     }
 
-    /// Root's password may be lost. A client that can write this board's data can set a new one, and do nothing else.
+    /// Recovers from a lost root password. A local client that proves it can write this board's data directory may set
+    /// a new password, and do nothing else.
     async fn by_console(&self, route: &Route, digits: &[u8], requester: &Requester<'_>) -> Caller {
         let sets_password = matches!(route, Route::Call(row) if row.takes::<AuthUserChangePasswordRequest>());
         let is_here = requester.peer().is_loopback() && !requester.is_forwarded();
@@ -101,7 +103,7 @@ impl Api {
         let (user, password) = basic(header).ok_or(AuthError::InvalidToken)?;
         match self.check_password(&user, password).await {
             Ok(at) => Ok(Login { user, at }),
-            // The text is that of a login; the status is one on which browsers ask again.
+            // Keep the message of a failed login, but use status 401, which makes browsers prompt again.
             Err(refusal) if refusal == AuthError::WrongPassword.into() => {
                 Err(Refusal { code: Code::Unauthenticated, ..refusal })
             }
@@ -109,8 +111,8 @@ impl Api {
         }
     }
 
-    /// A certificate that `--trusted-ca-file` covers stands for the user that it names. Those of members stand for none: whoever has
-    /// a board's card would be that user.
+    /// Authenticates the user named in a certificate that `--trusted-ca-file` covers. A member's certificate never
+    /// counts as a user, because anyone with a board's SD card could then act as that user.
     fn by_certificate(&self, requester: &Requester<'_>) -> Caller {
         let Some(certificate) = requester.client_certificate() else { return stranger(no_credential()) };
         let subject = Subject::of(&certificate);
@@ -139,7 +141,8 @@ fn no_credential() -> Refusal {
     Refusal::from(AuthError::UserNameEmpty).because(why)
 }
 
-/// Pages about a board are open by plain HTTP, as in etcd, and never by https.
+/// Returns whether the route rejects unauthenticated clients up front. The monitoring endpoints are open over plain
+/// HTTP, as in etcd, but never over HTTPS.
 fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
     match route {
         Route::Key(_) | Route::Services(_) | Route::Own(_) | Route::Browser(_) => true,
@@ -148,7 +151,7 @@ fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
     }
 }
 
-/// They ask for a password if the status is 401.
+/// Converts the error for a missing credential to status 401, which makes browsers prompt for a password.
 fn for_browsers(refusal: &Refusal) -> Refusal {
     if refusal.message == AuthError::UserNameEmpty.to_string() {
         Refusal { explanation: refusal.explanation.clone(), ..AuthError::InvalidToken.into() }

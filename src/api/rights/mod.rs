@@ -1,9 +1,9 @@
-//! Which client may do what.
+//! Authentication and authorization of requests.
 //!
 //! ```text
-//!   request --identity, permission--> Caller      which client it is from
+//!   request --identity, permission--> Caller      the client that sent it
 //!      |                                 |
-//!      '----------- Needs ---------------+--> authorize: all of them, or a refusal before anything is done
+//!      '----------- Needs ---------------+--> authorize: all needs are met, or the request is rejected up front
 //! ```
 
 mod cookie;

@@ -1,4 +1,4 @@
-//! The names of clients, as devices tell them: "off since 07:30, by access phone".
+//! Names the client that commanded a device, for messages such as "off since 07:30, by access phone".
 
 use super::Caller;
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
     types::{PutRequest, TxnOp},
 };
 
-/// `open`: what a client without a credential is called.
+/// Returns the client's display name. `open` is the name for a client without a credential.
 pub(in crate::api) fn client_name(api: &Api, caller: &Caller, open: &str) -> String {
     match caller {
         Caller::Open | Caller::Stranger(_) => format!("{open} on {}", api.member.name()),
@@ -16,8 +16,8 @@ pub(in crate::api) fn client_name(api: &Api, caller: &Caller, open: &str) -> Str
     }
 }
 
-/// Tells a device which client commands it, in the transaction that writes `set`. `None`: the key commands no device, or the client has no
-/// name.
+/// Returns the operation that records which client commands a device. It belongs in the transaction that writes the
+/// `set` key. Returns `None` if `put` is not a device command, or if the client is anonymous.
 pub(in crate::api) fn named_client(api: &Api, caller: &Caller, put: &PutRequest) -> Option<TxnOp> {
     if matches!(caller, Caller::Open | Caller::Stranger(_)) {
         return None;

@@ -1,4 +1,4 @@
-//! What a request needs, with everything that is nested in it. `permission` decides by it.
+//! Describes the permissions that a request needs, including its nested operations. `permission` checks them.
 
 use std::fmt;
 
@@ -8,39 +8,39 @@ use crate::{
     types::{Bytes, KeyRange, LeaseId},
 };
 
-/// The longest command to a device, and the longest wire.
+/// The maximum length of a device command or a wire.
 pub(in crate::api) const COMMAND_BYTES_MAX: usize = 256;
 pub(super) const SCHEDULE_BYTES_MAX: usize = 1024;
 
-/// What a request needs in total.
+/// All permissions that one request needs.
 #[derive(Debug, Default)]
 pub(in crate::api) struct Needs {
     pub(super) needs: Vec<Need>,
-    /// Leases whose keys are needed: to read them, or to write them, since they end with the lease.
+    /// Leases whose keys the request reads (false) or writes (true). Ending a lease counts as writing its keys.
     pub(super) leases: Vec<(LeaseId, bool)>,
     pub(super) of_users: OfUsers,
-    /// It writes more than commands to devices.
+    /// The request stores more than device commands, so the quota reserve applies to limited access tokens.
     pub(super) takes_room: bool,
-    /// It writes a command or a wire that is longer than any device has it.
+    /// The request writes a command, wire or schedule that exceeds its length limit.
     pub(super) has_long_command: bool,
-    /// etcd has no code for a refusal of this call.
+    /// etcd does not map this call's authorization errors to gRPC codes.
     pub(super) is_unmapped: bool,
 }
 
-/// What etcd's users need, where that is not the same as for accesses.
+/// The requirement for etcd users, where it differs from the requirement for access tokens.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::api) enum OfUsers {
     #[default]
     Same,
-    /// Also clients that have not logged in.
+    /// Any client is allowed, even without a login.
     Nothing,
     Login,
     RoleRoot,
-    /// To read the keys of all leases.
+    /// The user must be allowed to read the keys of all leases.
     EveryLease,
-    /// To be this user, or root.
+    /// The client must be this user, or have the root role.
     User(String),
-    /// To have this role, or root.
+    /// The user must have this role or the root role.
     Role(String),
 }
 
@@ -62,13 +62,13 @@ impl Needs {
     pub(in crate::api) fn of_put(key: &Bytes) -> Needs {
         let needs = Needs::of(Need::Write(KeyRange::single(key.clone())));
         match DeviceName::of_key(key) {
-            // Through a wire, the output shows what the input does.
+            // A wire reveals the input's state through the output.
             Some((_, Part::Wire(input))) => needs.and(Need::Read(KeyRange::single(input.key(&Part::State)))),
             _ => needs,
         }
     }
 
-    /// What this value needs, besides `of_put`.
+    /// Adds the needs that depend on the value of a put. `of_put` covers the key.
     pub(in crate::api) fn with_value(mut self, key: &[u8], value: &[u8]) -> Needs {
         let part = DeviceName::of_key(key).map(|(_, part)| part);
         let is_command = matches!(part, Some(Part::Set | Part::Press));
@@ -77,7 +77,7 @@ impl Needs {
             Some(Part::Set | Part::Press | Part::Wire(_)) => COMMAND_BYTES_MAX,
             _ => usize::MAX,
         };
-        // Through `while`, the output also shows what that device does.
+        // A `while` clause also reveals that device's state through the output.
         let parse = |part| Automation::parse(&part, &String::from_utf8_lossy(value)).ok()?.gate;
         let gate = part.filter(Part::is_automation).and_then(parse);
         self.needs.extend(gate.map(|gate| Need::Read(KeyRange::single(gate.device.key(&Part::State)))));
@@ -93,7 +93,7 @@ impl Needs {
         self
     }
 
-    /// `writes`: the keys of the lease may end with it.
+    /// Adds a lease whose keys the request reads. Set `writes` if the request can affect when those keys are deleted.
     pub(in crate::api) fn with_lease(mut self, id: i64, writes: bool) -> Needs {
         if id != 0 {
             self.leases.push((LeaseId(id), writes));
@@ -113,7 +113,7 @@ impl Needs {
         Needs { is_unmapped: true, ..self }
     }
 
-    /// For a request that is part of another.
+    /// Adds the needs of a nested operation.
     pub(in crate::api) fn join(mut self, part: Needs) -> Needs {
         self.needs.extend(part.needs);
         self.leases.extend(part.leases);
@@ -123,7 +123,7 @@ impl Needs {
     }
 }
 
-/// For the table of all calls: what an access needs, and what else a user needs.
+/// Formats the needs for the table of all calls: first for access tokens, then any difference for users.
 impl fmt::Display for Needs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all =

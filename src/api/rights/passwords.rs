@@ -1,8 +1,8 @@
-//! Checks users' passwords, one at a time, on a thread of its own: bcrypt takes tens to hundreds of milliseconds of computing, and
-//! other clients are served meanwhile.
+//! Checks users' passwords and issues login tokens. bcrypt takes tens to hundreds of milliseconds, so a dedicated
+//! thread checks one password at a time while other clients are still served.
 //!
 //! ```text
-//!   name, password --> remembered? --> too many wrong ones? --> thread: bcrypt --> remembered for minutes
+//!   name, password --> cached? --> too many failed attempts? --> thread: bcrypt --> cached for a few minutes
 //! ```
 
 use std::{
@@ -28,10 +28,10 @@ use crate::{
     types::{AuthError, PasswordHash},
 };
 
-/// The passwords that wait for the thread. On the slowest board they take it ten seconds.
+/// The length of the thread's queue. The slowest board needs ten seconds for this many passwords.
 const WAITING_MAX: usize = 16;
 
-/// A program that tries one password after the other gets its refusals so slowly that other clients do not notice it.
+/// Delays the rejection of a rate-limited attempt, so that a password guesser does not slow down other clients.
 const REFUSED_AFTER: Duration = Duration::from_millis(100);
 
 const STACK_BYTES: usize = 256 << 10;
@@ -40,11 +40,11 @@ type Job = Box<dyn FnOnce() + Send>;
 
 pub(in crate::api) struct Passwords {
     options: auth::Options,
-    /// `None`: tokens are simple ones.
+    /// `None` if the server issues simple tokens instead of JWTs.
     jwt: Option<Arc<Jwt>>,
     attempts: RefCell<Attempts>,
     remembered: RefCell<Remembered>,
-    /// Leads to the thread, which the first password starts.
+    /// The queue of the hashing thread, which is started on first use.
     jobs: OnceCell<Sender<Job>>,
 }
 
@@ -78,7 +78,7 @@ impl Passwords {
             || Refusal::unknown("the thread that checks passwords has ended: restart this board".into());
         let (done, result) = bounded(1);
         let job = move || {
-            // The client may be gone.
+            // The client may have disconnected.
             let _ = done.try_send(work());
         };
         match self.thread()?.try_send(Box::new(job)) {
@@ -100,7 +100,7 @@ impl Passwords {
     }
 }
 
-/// Ends when the server does. Clients that are logged in go first.
+/// Runs jobs until the server stops. The priority is low, so that clients that are already logged in come first.
 fn run(jobs: &Receiver<Job>) {
     system::lower_priority();
     while let Ok(job) = jobs.recv_blocking() {
@@ -109,7 +109,7 @@ fn run(jobs: &Receiver<Job>) {
 }
 
 impl Api {
-    /// A token for a user whose password was right.
+    /// Issues a login token for a user whose password has been verified.
     pub(in crate::api) async fn make_token(&self, login: Login) -> Result<String, Refusal> {
         let Some(jwt) = self.passwords.jwt.clone() else {
             return Ok(self.member.log_in(login, self.passwords.options.token_ttl));
@@ -119,7 +119,7 @@ impl Api {
         made.map_err(Refusal::unknown)
     }
 
-    /// The login of a token. Errors: it is none, or has expired.
+    /// Returns the login that a token belongs to. Fails if the token is invalid or has expired.
     pub(in crate::api) async fn login_of(&self, token: &str) -> Result<Login, Refusal> {
         let login = match &self.passwords.jwt {
             Some(jwt) => self.web_login(jwt, token, now()?),
@@ -130,7 +130,7 @@ impl Api {
     }
 
     fn web_login(&self, jwt: &Jwt, token: &str, now: Duration) -> Option<Login> {
-        // No user has an empty name.
+        // Verified JWTs share the password cache under the empty name, which no user can have.
         const TOKENS: &str = "";
         let (revision, passwords) = (self.member.users().revision, &self.passwords);
         let is_known = passwords.remembered.borrow().knows(TOKENS, token, revision, Instant::now());
@@ -141,7 +141,7 @@ impl Api {
         Some(Login { user, at })
     }
 
-    /// Returns the auth revision under which the password is right.
+    /// Verifies a password, and returns the auth revision at which it was correct.
     pub(in crate::api) async fn check_password(&self, name: &str, given: String) -> Result<u64, Refusal> {
         let users = self.member.users();
         if !users.is_enabled {
@@ -181,7 +181,7 @@ impl Api {
     }
 }
 
-/// Errors: the clock was not set yet.
+/// Returns the Unix time. Fails if the clock has not been set yet.
 fn now() -> Result<Duration, Refusal> {
     Clock(SystemTime::now).plausible().ok_or_else(|| {
         let why = "the clock of this board is before the date of its release, so the time of tokens cannot be checked: set the clock, or log \

@@ -1,14 +1,14 @@
-//! Authorizes requests: all of them, here. A credential covers everything that a request needs (`needs`), or the request is refused
-//! before anything is done.
+//! Authorizes every request. The credential must cover all that the request needs (see `needs`). Otherwise the request
+//! is rejected before it has any effect.
 //!
-//! | client | may, while authentication is disabled | enabled |
+//! | client | allowed with authentication disabled | allowed with authentication enabled |
 //! |---|---|---|
-//! | plain HTTP, as etcd without users | everything | log in |
-//! | plain HTTP, forwarded by a proxy, with none of these | nothing | log in |
-//! | https with a certificate that `--trusted-ca-file` covers | everything | what the user may that it names |
-//! | a user, by password or token | | what the user's roles permit; with the role root everything |
-//! | the credential of an access | what the access allows, by https | the same, also by plain HTTP |
-//! | https with none of these | nothing | log in |
+//! | plain HTTP, as in etcd without users | everything | log in |
+//! | plain HTTP through a proxy, no credential | nothing | log in |
+//! | HTTPS with a certificate that `--trusted-ca-file` covers | everything | what the named user may do |
+//! | a user, by password or login token | | what the user's roles permit; everything for the root role |
+//! | an access token | what the token allows, over HTTPS | what the token allows, also over plain HTTP |
+//! | HTTPS, no credential | nothing | log in |
 
 use std::{borrow::Cow, cell::RefCell, fmt, time::Instant};
 
@@ -39,10 +39,11 @@ pub(in crate::api) enum Caller {
     Open,
     Access(Box<Granted>),
     User(Box<LoggedIn>),
-    /// Authentication is enabled, and the client has shown nothing that counts: why.
+    /// A client that needs a credential and has not sent a valid one. Holds the error to return.
     Stranger(Box<Refusal>),
 }
 
+/// A valid access token and its rights.
 pub(in crate::api) struct Granted {
     pub(in crate::api) credential: Credential,
     pub(in crate::api) rights: Rights,
@@ -50,11 +51,11 @@ pub(in crate::api) struct Granted {
 
 pub(in crate::api) struct LoggedIn {
     pub(in crate::api) login: Login,
-    /// What this request may read as long as it lasts.
+    /// The ranges that this request reads. The user needs read permission for them until the request ends.
     reads: RefCell<Vec<KeyRange>>,
 }
 
-/// For the log.
+/// Describes the client in log messages.
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -70,14 +71,15 @@ impl LoggedIn {
         LoggedIn { login, reads: RefCell::default() }
     }
 
-    /// Is the login still good, and may the user still read all that this request reads?
+    /// Returns whether the login is still valid and the user may still read all ranges that this request reads.
     fn is_valid(&self, users: &AuthState) -> bool {
         let Login { user, at } = &self.login;
         users.is_login_valid(user, *at)
             && self.reads.borrow().iter().all(|range| users.permits(user, range, false))
     }
 
-    /// Why this user may not do what the request needs, besides its leases. The first `own` needs are those that it names itself.
+    /// Returns why the user's roles do not cover `needs`, or `None` if they do. It ignores `needs.leases`. The first
+    /// `own` needs come from the request itself, and the rest from the keys of its leases.
     fn lacks(&self, users: &AuthState, needs: &Needs, own: usize) -> Option<String> {
         let user = &self.login.user;
         let has_role = |role: &str| users.users.get(user).is_some_and(|known| known.roles.contains(role));
@@ -90,7 +92,7 @@ impl LoggedIn {
             OfUsers::Same => {
                 let place = needs.needs.iter().position(|need| !permits(users, user, need))?;
                 let what = match &needs.needs[place] {
-                    // The user must not learn their names.
+                    // Do not reveal the names of the lease's keys.
                     Need::Read(_) | Need::Write(_) | Need::Delete(_) if place >= own => {
                         "the use of all keys of the lease".to_owned()
                     }
@@ -109,14 +111,14 @@ fn permits(users: &AuthState, user: &str, need: &Need) -> bool {
     match need {
         Need::Known | Need::Change => true,
         Need::Manage | Need::Everything => false,
-        // A request without a key is refused as such.
+        // A request with an empty key is rejected later, with the error for that.
         Need::Read(range) | Need::Write(range) | Need::Delete(range) if range.key.is_empty() => true,
         Need::Read(range) => users.permits(user, range, false),
         Need::Write(range) | Need::Delete(range) => users.permits(user, range, true),
     }
 }
 
-/// For messages.
+/// Describes a key range for error messages.
 fn keys(range: &KeyRange) -> String {
     let text = |key: &[u8]| format!("{:?}", String::from_utf8_lossy(key));
     let first = text(&range.key);
@@ -130,18 +132,19 @@ fn keys(range: &KeyRange) -> String {
 }
 
 impl Api {
-    /// The client of this request, while authentication is disabled. Refused: it needs a credential, and shows none that is valid.
+    /// Identifies the client while authentication is disabled. Fails if the client needs a credential and has not sent
+    /// a valid one.
     pub(in crate::api) fn caller(&self, route: &Route, requester: &Requester<'_>) -> Result<Caller, Refusal> {
         if matches!(route, Route::OpenPage(_)) {
             return Ok(Caller::Open);
         }
         let header = authorization(requester);
         let header = header.as_deref();
-        // Over plain HTTP a password is not needed. But if one is given for a raw value, a wrong one must not pass for right.
+        // Plain HTTP needs no password. But if a client sends one to `/kv/`, a wrong password must not appear to work.
         let is_checked = if requester.is_tls() {
             requester.client_certificate().is_none()
         } else {
-            // The address of a proxy says nothing of its clients. A public discovery service serves all of them.
+            // A proxy's address says nothing about its clients. A public discovery service accepts all of them.
             let is_public = matches!(route, Route::Discovery(_)) && self.options.discovery.public;
             requester.is_forwarded() && !is_public
                 || matches!(route, Route::Key(_)) && header.is_some_and(is_basic)
@@ -158,12 +161,12 @@ impl Api {
             self.tell_of_wrong_credential(requester);
         }
         let refusal = Refusal::no_credential(is_given);
-        // The name and the secret of an access may come as the request itself: programs for etcd log in before anything else.
+        // etcd clients log in first, so the access token's name and secret may be in the body of this request.
         let is_login = matches!(route, Route::Call(row) if row.takes::<AuthenticateRequest>());
         if is_login { Ok(Caller::Stranger(Box::new(refusal))) } else { Err(refusal) }
     }
 
-    /// A client that shows the credential of an access.
+    /// Returns the caller for an access token, or `None` if the credential is not valid.
     pub(in crate::api) fn access(&self, credential: Credential) -> Option<Caller> {
         let rights = self.member.rights(&credential)?;
         Some(Caller::Access(Box::new(Granted { credential, rights })))
@@ -191,7 +194,7 @@ impl Api {
         }
     }
 
-    /// The function that decides.
+    /// Decides whether `caller` may make a request with these needs.
     pub(in crate::api) async fn authorize(&self, caller: &Caller, needs: Needs) -> Result<(), Refusal> {
         let is_unmapped = needs.is_unmapped;
         let result = match caller {
@@ -224,7 +227,8 @@ impl Api {
         }
     }
 
-    /// One guest does not stop the house: what is left of the quota then is for others, and boards hold commands in memory.
+    /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is reserved for other
+    /// clients, and commands must be short, because boards keep them in memory.
     fn check_values(&self, granted: &Granted, needs: &Needs) -> Result<(), Refusal> {
         let name = granted.credential.access();
         if needs.has_long_command {
@@ -243,7 +247,7 @@ impl Api {
         Err(Refusal::from(Error::NoSpace).because(why))
     }
 
-    /// The same for a value that comes after its client was authorized.
+    /// Authorizes a put including its value, for handlers that read the value after they have authorized the key.
     pub(in crate::api) async fn check_value(
         &self,
         caller: &Caller,
@@ -253,12 +257,13 @@ impl Api {
         self.authorize(caller, Needs::of_put(&key.into()).with_value(key, value)).await
     }
 
-    /// What boards say of their devices is written by them alone, whatever a client with limits may write elsewhere.
+    /// Rejects writes to the keys in which boards report on their devices. A limited client may never write those keys,
+    /// whatever its other permissions are.
     async fn check_devices(&self, client: &str, needs: &[Need]) -> Result<(), Refusal> {
         for need in needs {
             let closed = match need {
                 Need::Write(range) => closed_to_write(range),
-                // A delete across many keys is refused only if there are any of boards.
+                // A range delete is rejected only if the range contains such keys.
                 Need::Delete(range) => match closed_to_delete(range) {
                     Some(part) if !part.is_single() && !self.member.has_any(part.clone()).await? => None,
                     part => part,
@@ -276,11 +281,11 @@ impl Api {
         Ok(())
     }
 
-    /// The keys of leases, which a request reads or ends.
+    /// Returns the needs for the keys of the leases that a request reads or ends.
     async fn needs_of_leases(&self, leases: &[(LeaseId, bool)]) -> Result<Vec<Need>, Refusal> {
         let mut needs = Vec::new();
         for (lease, writes) in leases {
-            // Boxed, because a watch has this future inside its own, and never comes here.
+            // Boxed, because this future is part of every watch's future, although a watch never gets here.
             let keys = Box::pin(self.member.keys_of_lease(*lease, !writes)).await?;
             let need = |key| {
                 if *writes { Need::Write(KeyRange::single(key)) } else { Need::Read(KeyRange::single(key)) }
@@ -290,7 +295,8 @@ impl Api {
         Ok(needs)
     }
 
-    /// Decides by the users and roles that this board knows now. If they have changed when a write is applied, it is refused then.
+    /// Authorizes against the users and roles that this board currently knows. If they change before a write is
+    /// applied, the write is rejected at that point.
     async fn authorize_user(&self, user: &LoggedIn, mut needs: Needs) -> Result<(), Refusal> {
         let is_root = self.member.users().is_root(&user.login.user);
         let mut own = needs.needs.len();
@@ -327,7 +333,7 @@ impl Api {
         Ok(())
     }
 
-    /// Waits until the client's credential is no longer valid, or does not permit any more what this request reads.
+    /// Waits until the client's credential becomes invalid, or no longer permits what this request reads.
     pub(in crate::api) async fn until_access_ends(&self, caller: &Caller) {
         match caller {
             Caller::Access(granted) => {
@@ -339,15 +345,15 @@ impl Api {
     }
 }
 
-/// The header in which a client shows what it may do: that of etcd's clients, the usual one, or what stands for it in a WebSocket's
-/// handshake.
+/// Returns the client's credential header. In order of precedence: the token header of etcd clients, `Authorization`,
+/// or the token in a WebSocket handshake.
 pub(in crate::api) fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8]>> {
     let header = requester.header("grpc-metadata-token").or_else(|| requester.header("authorization"));
     let of_socket = || requester.socket_token().map(|token| [b"Bearer ", token].concat().into());
     header.map(Cow::from).or_else(of_socket)
 }
 
-/// The credential of an access that a request shows. Requests of the page have it in a cookie.
+/// Returns the access token that a request carries. Requests from the web UI carry it in a cookie.
 pub(in crate::api) fn shown(
     route: &Route,
     header: Option<&[u8]>,
@@ -360,7 +366,7 @@ pub(in crate::api) fn shown(
     }
 }
 
-/// Refuses a client without a valid credential. Browsers and curl ask for one then.
+/// Rejects a client without a valid credential, in the route's format. On most routes, browsers then prompt for one.
 pub(in crate::api) async fn unauthorized(
     route: &Route,
     exchange: &mut Exchange<'_>,
@@ -368,7 +374,7 @@ pub(in crate::api) async fn unauthorized(
 ) -> Result<(), Closed> {
     match route {
         Route::Call(_) | Route::NoCall => refuse(exchange, refusal).await,
-        // The page itself tells what to do. A browser's question for a password would only be in its way.
+        // The web UI explains what to do. The browser's password prompt would only get in the way.
         Route::Browser(_) => {
             let text = match cookie(&exchange.requester()) {
                 Some(_) => b"the access of this device has ended\n".as_slice(),
@@ -385,7 +391,7 @@ pub(in crate::api) async fn unauthorized(
 }
 
 impl Refusal {
-    /// The cause and what to do, for people.
+    /// Adds an explanation for people: the cause and the fix.
     pub(super) fn because(self, why: impl Into<String>) -> Refusal {
         Refusal { explanation: Some(why.into()), ..self }
     }

@@ -1,7 +1,8 @@
-//! Watch responses with events, for gRPC.
+//! Encodes watch events for gRPC.
 //!
-//! A message begins with its length, and a revision must not be split over messages unless the client has asked for fragments. So if
-//! a revision arrives in parts, the rest of it is first measured in the store. Then the parts are sent as they arrive.
+//! A gRPC message starts with its length, and one revision must stay in one message unless the client asked for
+//! fragments. So when a revision arrives in parts, the server first measures the rest of it in the store. It then sends
+//! the parts as they arrive.
 
 use super::telling::{Frame, row};
 use crate::{
@@ -17,10 +18,10 @@ const EVENTS: u32 = 11;
 const VALUE: u32 = 5;
 const LEASE: u32 = 6;
 
-/// The bytes that are collected before they are sent. Larger values are sent from the event that all watchers share.
+/// The number of bytes to buffer before sending. Larger values are sent directly from the event that watchers share.
 const PIECE_BYTES: usize = 8 << 10;
 
-/// Sends the beginning of a WatchResponse. `rest_bytes` more bytes of events follow by `resume`.
+/// Sends the start of a WatchResponse. Later calls to `resume` must send another `rest_bytes` bytes of events.
 ///
 /// `fragment`: the next message has more events of the same revision.
 pub(super) async fn begin(
@@ -32,7 +33,7 @@ pub(super) async fn begin(
     let (header, watch_id) = (Some(frame.header.clone()), frame.watch_id);
     let head = rpc::WatchResponse { header, watch_id, fragment, ..Default::default() };
     let bytes = Writer::count(|out| head.put_fields(out)) as u64 + bytes_of(frame, events) + rest_bytes;
-    // gRPC has no longer messages.
+    // The length of a gRPC message must fit in 32 bits.
     let mut out = Writer::after(Grpc::begin(u32::try_from(bytes).map_err(|_| Closed)? as usize));
     head.put_fields(&mut out);
     resume(frame, events, out, grpc).await

@@ -1,8 +1,10 @@
-//! Watches: several on one stream, each with its own events.
+//! The handler of the `Watch` RPC. One stream carries any number of watches, each with its own events.
 //!
-//! Over HTTP all requests come before the first response; over a WebSocket at any time. A stream without watches stays open.
-//! The JSON of an event is made once for all its watchers. While a stream waits, it only holds the ids and flags of its
-//! watches, and at most one request that has arrived during a message.
+//! Over HTTP, all requests arrive before the first response. Over a WebSocket, they can arrive at any time. A stream
+//! without watches stays open.
+//!
+//! An event is encoded as JSON once, for all its watchers. A waiting stream holds only the IDs and flags of its
+//! watches, and at most one request that arrived while a message was being sent.
 
 #[cfg(feature = "grpc")]
 mod grpc;
@@ -22,10 +24,10 @@ use crate::{
     types::{Bytes, Error, KeyRange, Revision, limits},
 };
 
-/// The most watches of one stream. A client that needs more opens another one.
+/// The maximum number of watches on one stream. A client that needs more can open another stream.
 const STREAM_WATCHES_MAX: usize = 4096;
 
-/// The id in responses that concern no watch, or one that was never created.
+/// The watch ID in responses that refer to no watch, or to a watch that was never created.
 const NO_WATCH: i64 = -1;
 
 struct Session {
@@ -36,11 +38,12 @@ struct Session {
     telling: Telling,
 }
 
+/// The reason why the stream's loop woke up.
 enum Turn {
-    /// False: the client says nothing more.
+    /// The client sent a request (true), or will send no more (false).
     Said(Result<bool, Closed>),
     News(Result<WatchMessage, Error>),
-    /// By the client's own headers.
+    /// The client's timeout expired, or the client requires a leader and there is none.
     Over(Refusal),
 }
 
@@ -58,7 +61,7 @@ impl ServeStream for WatchRequest {
         if api.member.is_corrupt() {
             return Err(Error::Corrupt.into());
         }
-        // Otherwise a watch that starts now could get events from before the start.
+        // Wait for WAL replay. Otherwise a new watch could receive events from before this member started.
         api.member.replayed().await;
         let room = lines.room();
         let mut session = Session {
@@ -68,12 +71,12 @@ impl ServeStream for WatchRequest {
             progress_interval: api.options.watch_progress_interval,
             telling: Telling::default(),
         };
-        // One for the whole stream, so that its time does not start again with each message.
+        // Created once for the whole stream, so that its timer does not restart with each message.
         let mut end = lines.ending.of_long(api);
         loop {
-            // A request that has arrived during a message waits for its end, and the next one is not read before.
+            // A request that arrives in the middle of a message waits for its end. No other request is read until then.
             let message_open = session.telling.is_open();
-            // What is soon done is boxed, because a watch mostly waits, and then has no memory for it.
+            // Short-lived futures are boxed, so that an idle watch does not reserve memory for them.
             if !message_open && lines.has_request() {
                 Box::pin(session.requests(api, caller, lines)).await?;
             }
@@ -99,7 +102,8 @@ impl ServeStream for WatchRequest {
     }
 }
 
-/// The next message, taken only while there is memory to send it. Cancel-safe. Errors: this member sends no more events.
+/// Waits for the next watch message, and takes it only when there is memory to send it. Cancel-safe.
+/// Returns an error if this member has stopped sending events.
 pub(in crate::api) async fn next(stream: &mut WatchStream, room: &Room) -> Result<WatchMessage, Error> {
     let mut share = None;
     loop {
@@ -116,8 +120,8 @@ pub(in crate::api) async fn next(stream: &mut WatchStream, room: &Room) -> Resul
 }
 
 impl Session {
-    /// Handles the requests that have arrived. Refused if the first of them is invalid. As in etcd, an invalid one after a valid one
-    /// is ignored, with everything that follows.
+    /// Handles the requests that have arrived. Fails if the first request is invalid. As in etcd, an invalid request
+    /// after a valid one is ignored, along with everything after it.
     async fn requests(&mut self, api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
         let mut is_first = true;
         while let Some(request) = lines.request::<WatchRequest>() {
@@ -125,7 +129,8 @@ impl Session {
                 Ok(request) => {
                     if let Err(refusal) = api.check(caller, || request.needs()).await {
                         let refused = not_created(api, reason(caller, &refusal));
-                        // The revision would tell a client without a credential when something changes. It gets that of an empty store.
+                        // The real revision would show an unauthenticated client when something changes.
+                        // Report the revision of an empty store instead.
                         let header = match caller {
                             Caller::Stranger(_) => Some(api.header_at(Revision(1))),
                             _ => refused.header,
@@ -143,7 +148,7 @@ impl Session {
         Ok(())
     }
 
-    /// The response, if there is one.
+    /// Handles one request and returns its response, if it has one.
     fn request(&mut self, api: &Api, request: WatchRequest) -> Option<WatchResponse> {
         let header = Some(api.header());
         match request {
@@ -252,7 +257,7 @@ impl Session {
     }
 }
 
-/// etcd's users get its very text.
+/// Returns the `cancel_reason` for a rejected watch. Users and unauthenticated clients get etcd's exact text.
 fn reason(caller: &Caller, refusal: &Refusal) -> String {
     match caller {
         Caller::User(_) | Caller::Stranger(_) => {
@@ -262,7 +267,7 @@ fn reason(caller: &Caller, refusal: &Refusal) -> String {
     }
 }
 
-/// As in etcd, a refused watch is created and ends at once.
+/// As in etcd, a rejected watch is reported as both created and canceled.
 fn not_created(api: &Api, cancel_reason: String) -> WatchResponse {
     let header = Some(api.header());
     WatchResponse {

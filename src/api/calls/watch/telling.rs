@@ -1,4 +1,5 @@
-//! Messages with events: whole, in fragments if the client has asked for those, or in parts as they come from history.
+//! Sends watch events to the client. A message is sent whole, in fragments if the client asked for them, or in parts as
+//! the events are read from history. In JSON, the parts of one message look like this:
 //!
 //! ```text
 //!   {"result":{"header":{..},"watch_id":"1","events":[{..},{..}      the first part
@@ -6,7 +7,7 @@
 //!   ,{..}]}}                                                         the last one, perhaps without an event
 //! ```
 //!
-//! Of a message in parts, only one part is in memory, however many events its revision has.
+//! Only one part of a message is in memory at a time, however many events its revision has.
 
 use std::{cell::OnceCell, iter::once};
 
@@ -31,25 +32,25 @@ pub(super) struct Flags {
     pub(super) fragment: bool,
 }
 
-/// The parts of a message around its events.
+/// The fields of a watch response other than its events.
 pub(super) struct Frame {
     pub(super) header: rpc::ResponseHeader,
     pub(super) watch_id: i64,
     pub(super) flags: Flags,
 }
 
-/// The message of this stream that has begun, if there is one.
+/// Writes a stream's event messages, and tracks the message that is partly sent, if any.
 #[derive(Default)]
 pub(super) struct Telling {
     open: Option<Open>,
 }
 
 enum Open {
-    /// The line has begun, and has at least one event.
+    /// A JSON line has been started, and has at least one event.
     Line,
-    /// The next fragment: it is not known yet whether it is the last one.
+    /// The next fragment, held back until it is known whether it is the last.
     Fragment(Vec<SharedEvent>),
-    /// A gRPC message has begun, and this many bytes of it are missing.
+    /// A gRPC message has been started, and this many bytes remain to be sent.
     #[cfg(feature = "grpc")]
     Message(u64),
 }
@@ -111,7 +112,8 @@ impl Telling {
             }
             #[cfg(feature = "grpc")]
             Some(Open::Message(missing)) => {
-                // The sizes differ if a compaction has removed previous values meanwhile. The client then resumes at this revision.
+                // The sizes differ if a compaction has removed previous values since they were measured.
+                // The stream is then closed, and the client resumes at this revision.
                 let grpc = lines.as_grpc().filter(|_| super::grpc::bytes_of(frame, &events) == missing);
                 super::grpc::resume(frame, &events, Default::default(), grpc.ok_or(Closed)?).await
             }
@@ -168,7 +170,7 @@ async fn send_part(
     }
 }
 
-/// A part of a message, with what stands around its events.
+/// A part of a JSON message: some events, and the bytes before and after them.
 struct Part<'a> {
     before: Vec<u8>,
     events: &'a [SharedEvent],
@@ -176,7 +178,7 @@ struct Part<'a> {
     after: &'static [u8],
 }
 
-/// A part up to this size is sent as a whole.
+/// A part up to this size is sent in one write.
 const WHOLE_BYTES: usize = 16 << 10;
 
 impl Part<'_> {
@@ -186,7 +188,7 @@ impl Part<'_> {
         self.before.len() + commas + events + self.after.len()
     }
 
-    /// All of it, unless it is long.
+    /// Returns the encoded part, or `None` if it is larger than `WHOLE_BYTES`.
     fn short(&mut self) -> Option<Vec<u8>> {
         let bytes = self.written_bytes();
         if bytes > WHOLE_BYTES {
@@ -226,13 +228,13 @@ impl Part<'_> {
     }
 }
 
-/// The pieces of a message, and for each whether more follow. Without the flag there is one piece.
+/// Splits events into fragments, each paired with whether more follow. Without `flags.fragment` there is one fragment.
 fn fragments(events: &[SharedEvent], flags: Flags) -> Vec<(&[SharedEvent], bool)> {
     if !flags.fragment {
         return vec![(events, false)];
     }
     let mut bytes = events.first().map_or(0, |first| weight_bytes(first, flags.prev_kv));
-    // A piece ends before the event that would exceed the limit. A single event never does.
+    // A fragment ends before the event that would exceed the limit. A single event is never split.
     let pieces: Vec<_> = events
         .chunk_by(|_, next| {
             let weight = weight_bytes(next, flags.prev_kv);
@@ -268,7 +270,7 @@ impl Frame {
     }
 }
 
-/// The event is written in pieces for each of its watchers: its JSON would take as much memory again.
+/// A large event is encoded in chunks for each watcher, because caching its JSON would double its memory use.
 fn is_large(event: &WatchEvent, prev_kv: bool) -> bool {
     weight_bytes(event, prev_kv) >= LARGE_BYTES
 }
@@ -282,7 +284,7 @@ fn written_bytes(event: &WatchEvent, prev_kv: bool) -> usize {
     kv_of(event).len() + row(&event.record).written_bytes() + before + 1
 }
 
-/// The JSON of a large event.
+/// Returns the JSON of a large event in chunks.
 fn pieces(event: &WatchEvent, prev_kv: bool) -> impl Iterator<Item = Vec<u8>> {
     let prev = event.prev.as_ref().filter(|_| prev_kv);
     let before = prev.map(|prev| once(PREV_KV.to_vec()).chain(row_pieces(prev)));
@@ -310,7 +312,7 @@ fn row_pieces(record: &RevRecord) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
     Box::new(once(whole))
 }
 
-/// The event's JSON, made the first time it is needed.
+/// Returns the event's JSON, which is encoded on first use and then cached.
 fn encoded(event: &WatchEvent, prev_kv: bool) -> &[u8] {
     let form: &OnceCell<Box<[u8]>> = &event.encoded[usize::from(prev_kv)];
     form.get_or_init(|| {
@@ -366,7 +368,7 @@ mod tests {
         assert_eq!(cut(&[3000, 10, 3000], flags), [(1, true), (1, true), (1, false)]);
         assert_eq!(cut(&[3000], flags), [(1, false)]);
         assert_eq!(cut(&[], flags), []);
-        // The values before weigh too, if they are told.
+        // Previous values count towards the size if the client asked for them.
         assert_eq!(cut(&[600, 600], Flags { prev_kv: true, fragment: true }), [(1, true), (1, false)]);
         assert_eq!(cut(&[3000, 3000], Flags { prev_kv: true, fragment: false }), [(2, false)]);
     }
