@@ -1,7 +1,7 @@
-//! Bounds how often a client can try passwords. Pure: time is passed in.
+//! Rate limits for failed password attempts. This module is pure: the caller passes in the time.
 //!
-//! Each address has a few wrong attempts for each user, and some more for all users together. Then it has to wait for each further
-//! one. Another address can still log in as the same user, so nobody can lock a user out from afar.
+//! Each address gets a few failed attempts per user, and a larger number across all users. After that, it has to wait
+//! before each attempt. Other addresses can still log in as the same user, so a remote attacker cannot lock a user out.
 
 use std::{
     collections::HashMap,
@@ -9,13 +9,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Wrong attempts that one address has for one user at once, and the time after which it has one more.
+/// The limit for one address and one user: the burst of failed attempts, and the interval at which one is regained.
 const OF_USER: Bound = Bound { at_once: 5, every: Duration::from_secs(10) };
 
-/// The same for all users together.
+/// The limit for one address across all users.
 const OF_ADDRESS: Bound = Bound { at_once: 20, every: Duration::from_secs(3) };
 
-/// About 100 bytes each. If there are more, all further ones share one.
+/// The maximum number of entries, at about 100 bytes each. If the table is full, all further clients share one entry.
 const KNOWN_MAX: usize = 1024;
 
 #[derive(Clone, Copy)]
@@ -24,18 +24,18 @@ struct Bound {
     every: Duration,
 }
 
-/// An empty name stands for all users.
+/// The key of a rate limit: a client address and a user name. An empty name means all users.
 type Place = (IpAddr, String);
 
-/// The wrong attempts of all addresses.
+/// The failed attempts of all addresses.
 #[derive(Default)]
 pub struct Attempts {
-    /// When all attempts of a place are forgotten.
+    /// For each key, the time at which all its failed attempts have expired.
     until: HashMap<Place, Instant>,
 }
 
 impl Attempts {
-    /// How long this address must wait before it may try. `None`: it may now.
+    /// Returns how long this address must wait before its next attempt, or `None` if it may try now.
     pub fn wait(&self, from: IpAddr, user: &str, now: Instant) -> Option<Duration> {
         let places = [(place(from, user), OF_USER), (place(from, ""), OF_ADDRESS)];
         let waits = places.iter().filter_map(|(place, bound)| {
@@ -59,7 +59,7 @@ impl Attempts {
         }
     }
 
-    /// The right password was given: the wrong ones for this user were typing errors.
+    /// Clears this address's failed attempts for `user` after a correct password. They were only typos.
     pub fn succeeded(&mut self, from: IpAddr, user: &str) {
         self.until.remove(&place(from, user));
     }
@@ -69,7 +69,7 @@ fn place(from: IpAddr, user: &str) -> Place {
     (network(from), user.to_owned())
 }
 
-/// Stands for all addresses of one client: it may have a whole network of IPv6 addresses.
+/// Returns the address that identifies a client. For IPv6 it is the /64 prefix, since a client may own a whole network.
 pub fn network(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -1,4 +1,4 @@
-//! The secret of an access, and the forms in which clients send it.
+//! The secret of an access token, and the formats in which clients send it.
 
 use base64::{
     Engine,
@@ -11,7 +11,7 @@ use crate::types::{from_hex, hex};
 
 pub const SECRET_BYTES: usize = 16;
 
-/// Chance makes it, so its hash reveals nothing about it, and need not be slow to compute.
+/// The secret of an access token. It is random, so even a fast hash reveals nothing about it.
 ///
 /// It displays as 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
@@ -20,7 +20,7 @@ pub const SECRET_BYTES: usize = 16;
 pub struct Secret(pub [u8; SECRET_BYTES]);
 
 impl Secret {
-    /// This is all that is stored.
+    /// Returns the SHA-256 of the secret. Only this hash is stored.
     pub fn hash(&self) -> [u8; 32] {
         let mut hash = [0; 32];
         hash.copy_from_slice(digest(&SHA256, &self.0).as_ref());
@@ -28,10 +28,10 @@ impl Secret {
     }
 }
 
-/// Before the name of an access: the secret belongs to the browser that uses it.
+/// The prefix of a credential's name if the secret belongs to a browser that uses the named access token.
 pub const BROWSER: &str = "~browser.";
 
-/// The name of an access and its secret.
+/// The name and the secret of an access token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credential {
     pub name: String,
@@ -44,12 +44,12 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Is this header a name and password, as `curl -u` and browsers send them?
+/// Returns whether the header uses HTTP Basic authentication, as `curl -u` and browsers do.
 pub fn is_basic(header: &[u8]) -> bool {
     header.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"basic "))
 }
 
-/// Name and password of such a header.
+/// Decodes the name and the password from a Basic authentication header.
 pub fn basic(header: &[u8]) -> Option<(String, String)> {
     let encoded = header.get(6..).filter(|_| is_basic(header))?;
     let pair = String::from_utf8(BASE64.decode(encoded.trim_ascii()).ok()?).ok()?;
@@ -68,7 +68,7 @@ pub fn token(header: &[u8]) -> Option<&str> {
 }
 
 impl Credential {
-    /// Reads a header `Authorization`. `None`: it cannot be a credential of Solder.
+    /// Parses an `Authorization` header. Returns `None` if it does not have the format of an access token.
     ///
     /// ```text
     ///   Basic bGFwdG9wOjAxMjM..        curl -u laptop:0123.., browsers
@@ -87,23 +87,23 @@ impl Credential {
         Credential::of(name, &secret)
     }
 
-    /// `None`: this is no secret of an access.
+    /// Returns `None` if `secret` does not have the format of an access token's secret.
     pub fn of(name: String, secret: &str) -> Option<Credential> {
         Some(Credential { name, secret: Secret(from_hex(&secret.trim().to_ascii_lowercase())?) })
     }
 
-    /// The name of the access to which the secret belongs.
+    /// Returns the name of the access token that the secret belongs to.
     pub fn access(&self) -> &str {
         self.name.strip_prefix(BROWSER).unwrap_or(&self.name)
     }
 
-    /// Has another board shown it?
+    /// Returns whether this is the credential of another board.
     pub fn is_board(&self) -> bool {
         let id = self.name.strip_prefix('~').unwrap_or_default();
         !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
     }
 
-    /// What the cookie of this browser holds. `None`: it is not a browser's.
+    /// Returns the value for the browser's cookie, or `None` if this is not a browser's credential.
     pub fn of_cookie(&self) -> Option<String> {
         Some(format!("{}.{}", self.name.strip_prefix(BROWSER)?, self.secret))
     }

@@ -1,5 +1,5 @@
-//! JSON Web Tokens as etcd has them: `{"username":"alice","revision":7,"exp":1793500000}`, signed. Every member that has the key can
-//! check one, so no member keeps them. `jsonwebtoken` reads and writes them, and leaves signatures to `ring`.
+//! JSON Web Tokens with etcd's claims: `{"username":"alice","revision":7,"exp":1793500000}`. Any member that has the
+//! key can verify a token, so tokens are not stored. `jsonwebtoken` handles the format, and `ring` the signatures.
 
 use std::{sync::Once, time::Duration};
 
@@ -22,21 +22,22 @@ use ring::{
 use serde::{Deserialize, Serialize};
 use signature::{Signer, Verifier};
 
-/// The keys for tokens.
+/// The configuration for signing and verifying tokens.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 // The keys must never appear in a log.
 #[debug("JwtKeys({method}, {ttl:?})")]
 pub struct JwtKeys {
     /// etcd's `sign-method`, such as ES256.
     pub method: String,
-    /// For HS256 to HS512 the shared secret, otherwise a key in PKCS #8 or PKCS #1, DER. `None`: other members make the tokens.
+    /// The shared secret for HS256 to HS512, otherwise a DER key in PKCS #8 or PKCS #1 format.
+    /// `None` if only other members issue tokens.
     pub private: Option<Vec<u8>>,
-    /// The key itself, as ring has it. `None`: it follows from the private one.
+    /// The raw public key, in ring's format. If `None`, it is derived from the private key.
     pub public: Option<Vec<u8>>,
     pub ttl: Duration,
 }
 
-/// Makes and reads tokens.
+/// Issues and verifies tokens.
 pub struct Jwt {
     method: Algorithm,
     signs: Option<EncodingKey>,
@@ -54,7 +55,7 @@ struct Claims {
 }
 
 impl Jwt {
-    /// Errors: one line that says what is wrong with the keys.
+    /// The error is one line that says what is wrong with the keys.
     pub fn new(keys: &JwtKeys) -> Result<Jwt, String> {
         static INSTALLED: Once = Once::new();
         INSTALLED.call_once(|| {
@@ -90,7 +91,7 @@ impl Jwt {
         Ok(jwt)
     }
 
-    /// `now`: since 1970. This computes for long on a small board, if the key is of RSA.
+    /// Issues a token. `now` is the Unix time. With an RSA key, this is slow on a small board.
     pub fn make(&self, user: &str, revision: u64, now: Duration) -> Result<String, String> {
         let signs =
             self.signs.as_ref().ok_or("this board has no priv-key for tokens: log in at another member")?;
@@ -98,14 +99,15 @@ impl Jwt {
         encode(&Header::new(self.method), &claims, signs).map_err(|error| error.to_string())
     }
 
-    /// The user and the auth revision. `None`: the signature is wrong, or the time is over.
+    /// Verifies a token and returns its user and auth revision. Returns `None` if it is invalid or has expired.
     pub fn read(&self, token: &str) -> Option<(String, u64)> {
         let validation = Validation { leeway: 0, ..Validation::new(self.method) };
         let claims = decode::<Claims>(token, &self.checks, &validation).ok()?.claims;
         Some((claims.username, claims.revision))
     }
 
-    /// The same for a token whose signature was right before: checking one takes a small board milliseconds.
+    /// Like `read`, but skips the signature check, which takes a small board milliseconds.
+    /// Use it only for a token that `read` has already verified.
     pub fn read_again(token: &str, now: Duration) -> Option<(String, u64)> {
         let claims: Claims = insecure_decode_claims(token).ok()?;
         (claims.exp > now.as_secs()).then_some((claims.username, claims.revision))

@@ -1,15 +1,16 @@
-//! Permissions: what a client may do that shows a credential. Pure.
+//! Credentials and permissions: decides what a client with a given credential may do. This module does no I/O.
 //!
 //! ```text
 //!   Authorization: .. --credential--> name, secret   --> Access (hash, rights) --allows--> Need
 //!                     --basic-------> name, password --> User --roles--> permissions on ranges
-//!                     --token-------> a login of a user
+//!                     --token-------> a user's login
 //! ```
 //!
-//! An access belongs to one laptop, phone or program. `Rights` can limit it to reading, and to keys with a common prefix. Users and
-//! roles are etcd's. All members keep them (`types::AuthState`), and requests state their needs in the same way for both.
+//! An access token (`Access`) belongs to one laptop, phone or program. `Rights` can limit it to reading, and to keys
+//! with a given prefix. Users and roles work as in etcd, and every member stores them (`types::AuthState`). A request
+//! states its needs in the same way for access tokens and for users.
 //!
-//! Not here: where accesses and users are stored, which needs a request has, HTTP.
+//! Other modules store access tokens and users, determine what each request needs, and handle HTTP.
 
 mod attempts;
 mod credential;
@@ -35,7 +36,7 @@ pub struct Options {
     pub bcrypt_cost: u32,
     /// How long a simple token is valid after it was last used.
     pub token_ttl: Duration,
-    /// `None`: tokens are simple ones.
+    /// The JWT configuration, or `None` to issue simple tokens.
     pub jwt: Option<JwtKeys>,
 }
 

@@ -1,15 +1,15 @@
-//! Users' passwords: hashed with bcrypt, as etcd does, so that a hash is slow to guess from. Each call computes for long: tens to
-//! hundreds of milliseconds, more on a small board.
+//! Hashes and verifies users' passwords. Like etcd, Solder uses bcrypt, which makes guessing a password from its hash
+//! slow. Each call takes tens to hundreds of milliseconds, and longer on a small board.
 
 use bcrypt::{BcryptError, non_truncating_hash, non_truncating_verify};
 
 use crate::types::PasswordHash;
 
-/// bcrypt's bounds. Each step doubles the time.
+/// The range of bcrypt's cost parameter. Each step doubles the time.
 pub const COST_MIN: u32 = 4;
 pub const COST_MAX: u32 = 31;
 
-/// Errors: one line for the user. bcrypt uses only the first bytes of a long password, so a longer one is refused.
+/// Hashes a password. Rejects one that is so long that bcrypt would truncate it. The error is one line for the user.
 pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, String> {
     non_truncating_hash(password, cost).map(PasswordHash).map_err(|error| match error {
         BcryptError::Truncation(_) => {
@@ -19,7 +19,8 @@ pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, String> {
     })
 }
 
-/// `None`: there is no such user. That takes as long, so that the time does not tell which users there are.
+/// Verifies a password. `hash` is `None` if the user does not exist. That case takes equally long, so that the timing
+/// does not reveal which users exist.
 pub fn verify(password: &str, hash: Option<&PasswordHash>, cost: u32) -> bool {
     match hash {
         Some(PasswordHash(hash)) => non_truncating_verify(password, hash).unwrap_or(false),
@@ -41,7 +42,7 @@ mod tests {
         assert!(!verify("pass", Some(&made), COST_MIN) && !verify("", Some(&made), COST_MIN));
         assert!(!verify("päss", None, COST_MIN));
         assert_ne!(hash("päss", COST_MIN), Ok(made), "each has a salt of its own");
-        // By etcd 3.5.30.
+        // The length limit of etcd 3.5.30.
         assert!(hash(&"x".repeat(71), COST_MIN).is_ok());
         assert!(hash(&"x".repeat(72), COST_MIN).expect_err("too long").contains("71 bytes"));
         assert!(!verify("x", Some(&PasswordHash("no hash".into())), COST_MIN));

@@ -1,4 +1,5 @@
-//! Passwords that were right a moment ago. With `curl -u`, each request has a password, and bcrypt takes longer than the request.
+//! A cache of recently verified passwords. With `curl -u`, every request carries a password, and bcrypt takes longer
+//! than the request itself.
 
 use std::{
     collections::HashMap,
@@ -10,18 +11,18 @@ use ring::hmac;
 /// How long a password is remembered after it was checked.
 const FOR: Duration = Duration::from_secs(300);
 
-/// About 60 bytes each. The one that ends next makes room.
+/// The maximum number of entries, at about 60 bytes each. A full cache evicts the entry that expires next.
 const KNOWN_MAX: usize = 256;
 
 pub struct Remembered {
-    /// Drawn at each start. Memory holds no passwords.
+    /// A random key for each process. The cache stores only HMACs, never passwords.
     key: hmac::Key,
-    /// The auth revision at which a name and password were right, and until when that counts.
+    /// For each HMAC of a name and password: the auth revision at which it was verified, and when the entry expires.
     known: HashMap<[u8; 32], (u64, Instant)>,
 }
 
 impl Remembered {
-    /// `secret`: random.
+    /// `secret` must be random.
     pub fn new(secret: [u8; 16]) -> Remembered {
         Remembered { key: hmac::Key::new(hmac::HMAC_SHA256, &secret), known: HashMap::new() }
     }
@@ -32,7 +33,7 @@ impl Remembered {
         hmac::sign(&self.key, &text).as_ref().try_into().expect("HMAC-SHA256 has 32 bytes")
     }
 
-    /// Was the password right under this very auth revision?
+    /// Returns whether the password was recently verified at exactly this auth revision.
     pub fn knows(&self, user: &str, password: &str, revision: u64, now: Instant) -> bool {
         self.known.get(&self.sum(user, password)).is_some_and(|known| known.0 == revision && now < known.1)
     }

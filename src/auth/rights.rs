@@ -1,11 +1,11 @@
-//! Rights, and what they allow.
+//! The rights of an access token, and the check of a request's needs against them.
 
 use crate::types::{Bytes, KeyRange, RangeEnd};
 
-/// A mirror keeps its position at this key followed by its prefix. An access to the prefix has the same rights there.
+/// A mirror stores its position in the key `MIRRORS` + its prefix. An access token for the prefix also covers that key.
 pub const MIRRORS: &str = "solder/mirror/";
 
-/// What a request needs. A request with several needs is allowed if all are.
+/// A permission that a request needs. A request is allowed only if all its needs are met.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Any valid credential is enough.
@@ -13,23 +13,23 @@ pub enum Need {
     Read(KeyRange),
     Write(KeyRange),
     Delete(KeyRange),
-    /// To change something that belongs to no key.
+    /// To change something that is not a key, such as a lease.
     Change,
-    /// To change members, settings, accesses or a board itself.
+    /// To change members, settings, access tokens or a board itself.
     Manage,
-    /// To read all that the store holds, with the hashes of passwords and what clients never see.
+    /// To read the whole store, including password hashes and data that is hidden from clients.
     Everything,
 }
 
-/// What an access may do.
+/// What an access token may do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rights {
     pub read_only: bool,
-    /// Only keys that begin with this. Empty: all keys.
+    /// Limits the token to keys with this prefix. An empty prefix allows all keys.
     pub prefix: Bytes,
 }
 
-/// An access that was given to a client.
+/// An access token as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
     /// SHA-256 of the secret.
@@ -38,12 +38,12 @@ pub struct Access {
 }
 
 impl Rights {
-    /// No limit at all.
+    /// Returns whether the rights are unrestricted.
     pub fn are_full(&self) -> bool {
         *self == Rights::default()
     }
 
-    /// Can write, but not all keys.
+    /// Returns whether the rights allow writes, but only under a prefix.
     pub fn is_limited_writer(&self) -> bool {
         !self.read_only && !self.prefix.is_empty()
     }
@@ -65,7 +65,7 @@ impl Rights {
     }
 }
 
-/// All keys of the range begin with the prefix, those that do not exist yet, too.
+/// Returns whether every possible key in `range` starts with `prefix`, including keys that do not exist yet.
 fn is_below(range: &KeyRange, prefix: &[u8]) -> bool {
     let all = KeyRange::prefix(prefix);
     let ends_within = match (range.end(), all.end()) {
@@ -117,7 +117,7 @@ mod tests {
         assert!(rights.allows(&Need::Known) && !rights.allows(&Need::Manage));
     }
 
-    /// There is no key after all that begin with 0xff.
+    /// No key sorts after the keys that start with 0xff.
     #[test]
     fn the_last_prefix_of_all() {
         let rights = Rights { prefix: b"\xff".into(), ..Rights::default() };

@@ -1,4 +1,5 @@
-//! Builds the answer to a query (RFC 1035, 2308, 2782, 6891). Not here: sockets, where the records are from.
+//! Parses DNS queries and builds the responses (RFC 1035, 2308, 2782, 6891). `serve` handles the sockets and looks up
+//! the records.
 
 use std::net::IpAddr;
 
@@ -20,26 +21,26 @@ use crate::{
     services::{Found, label},
 };
 
-/// How long others may keep an answer. A service that fails is named for that long at most.
+/// How long resolvers may cache a response. They return a failed service for at most this long.
 const TTL: Ttl = Ttl::from_secs(5);
 
-/// What plain DNS allows by UDP, and what this board says that it accepts.
+/// The UDP size limit of DNS without EDNS.
 const UDP_BYTES: u16 = 512;
-/// Larger packets may be lost on their way (RFC 9715).
+/// The UDP size limit with EDNS, which this board advertises. Larger packets may be dropped in transit (RFC 9715).
 const UDP_BYTES_MAX: u16 = 1232;
 
-/// What surrounds the records: the header; the type and class of the question; an OPT record without options.
+/// The fixed overhead of a response: the header, the question's type and class, and an OPT record without options.
 const HEADER_BYTES: usize = 12;
 const QUESTION_BYTES: usize = 4;
 const OPT_BYTES: usize = 11;
 
-/// A reference to the name, type, class, time, length, and an IPv4 address.
+/// The size of the smallest record: a name pointer, type, class, TTL, length and an IPv4 address.
 const RECORD_BYTES_MIN: usize = 16;
 
-/// An answer in the making. Names that were written before become references to them.
+/// The buffer of a response that is being built. It compresses repeated names into pointers.
 type Target = StaticCompressor<Vec<u8>>;
 
-/// A query that this board answers, with what has to be looked up for it.
+/// A valid query for this board's zone.
 pub(super) struct Query<'a> {
     message: &'a Message<[u8]>,
     question: Question<ParsedName<&'a [u8]>>,
@@ -47,28 +48,28 @@ pub(super) struct Query<'a> {
     pub(super) wanted: Wanted,
 }
 
-/// What the OPT record of a query says.
+/// The contents of a query's OPT record.
 #[derive(Clone, Copy)]
 struct Edns {
     udp_bytes: u16,
     version: u8,
-    /// The querier checks signatures. There are none, and the answer repeats the flag (RFC 3225).
+    /// The client validates DNSSEC signatures. This zone has none, but the response echoes the flag (RFC 3225).
     dnssec_ok: bool,
 }
 
-/// What was found for a query.
+/// The result of the lookup for a query.
 #[derive(Debug, Default)]
 pub(super) struct Records {
-    /// There is something of this name, if not what was asked for.
+    /// The name exists, even if it has no record of the requested type.
     pub(super) exists: bool,
-    /// In the order in which they are to be named.
+    /// The service instances, in response order.
     pub(super) instances: Vec<Found>,
     pub(super) addresses: Vec<IpAddr>,
 }
 
-/// Reads a query. Errors: the answer to one that is not carried out; empty: there is none.
+/// Parses a query. If the query is rejected, the error is the response to send. An empty error means to send nothing.
 pub(super) fn read(bytes: &[u8]) -> Result<Query<'_>, Vec<u8>> {
-    // The header has the id; without one there is nothing to answer.
+    // A response needs the query's ID, so ignore a packet without a complete header.
     let message = Message::from_slice(bytes).map_err(|_| Vec::new())?;
     if message.header().qr() {
         return Err(Vec::new());
@@ -110,18 +111,18 @@ impl Edns {
     }
 }
 
-/// An answer to a query that could not be read, so without its question.
+/// Builds the response to a query that could not be parsed. It has no question section.
 fn bare(query: &Message<[u8]>, code: Rcode) -> Vec<u8> {
     reply(query, code).builder().finish().into_target()
 }
 
-/// An answer without records.
+/// Starts a response without records.
 fn reply(query: &Message<[u8]>, code: Rcode) -> AnswerBuilder<Target> {
     let Ok(empty) = MessageBuilder::from_target(StaticCompressor::new(Vec::with_capacity(UDP_BYTES.into())));
     empty.start_error(query, code)
 }
 
-/// Adds the OPT record, for which there must be room.
+/// Adds the OPT record and finishes the response. The caller must have left space for the record.
 fn finish(mut answer: AdditionalBuilder<Target>, edns: Option<Edns>, code: OptRcode) -> Vec<u8> {
     answer.clear_push_limit();
     answer.header_mut().set_rcode(code.rcode());
@@ -144,18 +145,19 @@ impl Query<'_> {
         usize::from(most) - self.edns.map_or(0, |_| OPT_BYTES)
     }
 
-    /// The most records that fit into an answer, if they are as short as they can be.
+    /// Returns how many records of the smallest size fit in the response.
     pub(super) fn records_max(&self, by_tcp: bool) -> usize {
         let question = usize::from(self.question.qname().compose_len()) + QUESTION_BYTES;
         (self.bytes_max(by_tcp) - HEADER_BYTES - question) / RECORD_BYTES_MIN
     }
 
-    /// What is asked for could not be looked up, which does not mean that it does not exist. Clients ask again or elsewhere.
+    /// Builds a SERVFAIL response for a failed lookup. The name may still exist, so clients retry or ask elsewhere.
     pub(super) fn failed(&self) -> Vec<u8> {
         finish(reply(self.message, Rcode::SERVFAIL).additional(), self.edns, OptRcode::SERVFAIL)
     }
 
-    /// `by_tcp`: there is room for all records. Otherwise those that fit are sent, and the querier is told to ask again by TCP.
+    /// Builds the response. Over TCP all records fit. Over UDP, it includes the records that fit, and sets the
+    /// truncation flag if some are missing, so that the client retries over TCP.
     pub(super) fn answer(&self, records: &Records, by_tcp: bool) -> Vec<u8> {
         let code = if records.exists { Rcode::NOERROR } else { Rcode::NXDOMAIN };
         let mut answer = reply(self.message, code);
@@ -167,18 +169,18 @@ impl Query<'_> {
         let is_empty = answer.counts().ancount() == 0;
         let mut authority = answer.authority();
         if is_whole && is_empty {
-            // It says how long others may remember that there is nothing.
+            // The SOA record tells resolvers how long to cache the negative response.
             let _ = authority.push((zone(""), TTL, start_of_authority()));
         }
         let mut additional = authority.additional();
         if is_whole && self.question.qtype() == Rtype::SRV {
-            // They save the querier a question for each, so those that do not fit are left out.
+            // These addresses only save the client further queries, so omit those that do not fit.
             let _ = records.instances.iter().try_for_each(|found| add_target(&mut additional, found));
         }
         finish(additional, self.edns, code.into())
     }
 
-    /// Errors: not all of them fit.
+    /// Adds the answer records. Fails if they do not all fit.
     fn add_answers(&self, answer: &mut AnswerBuilder<Target>, records: &Records) -> Result<(), PushError> {
         let name = self.question.qname();
         let kinds = match self.question.qtype() {
@@ -215,13 +217,13 @@ impl Query<'_> {
     }
 }
 
-/// The addresses of one family, each once.
+/// Returns the addresses of one family, without duplicates.
 fn addresses(records: &Records, is_v4: bool) -> Vec<IpAddr> {
     let own = records.instances.iter().filter_map(|found| found.instance.place()).map(|place| place.ip());
     distinct(own.chain(records.addresses.iter().copied()).filter(|address| address.is_ipv4() == is_v4))
 }
 
-/// The address of the name in an SRV record.
+/// Adds the address record for the target of an SRV record.
 fn add_target(additional: &mut AdditionalBuilder<Target>, found: &Found) -> Result<(), PushError> {
     match found.instance.place().map(|place| place.ip()) {
         Some(IpAddr::V4(address)) => additional.push((target(found), TTL, A::new(address))),
@@ -235,7 +237,7 @@ fn zone(below: &str) -> Name<Vec<u8>> {
     named(&text)
 }
 
-/// All names here have safe letters and few parts.
+/// Parses a name. All names in this module have only safe characters and few labels.
 fn named(text: &str) -> Name<Vec<u8>> {
     Name::vec_from_str(text).unwrap_or_else(|_| Name::root_vec())
 }
@@ -255,11 +257,11 @@ fn service_data(found: &Found) -> Srv<Name<Vec<u8>>> {
     Srv::new(1, found.instance.weight, found.instance.port, target(found))
 }
 
-/// `None`: it has nothing to tell.
+/// Returns the TXT record with an instance's metadata, or `None` if it has none.
 fn text_data(found: &Found) -> Option<Txt<Vec<u8>>> {
     let mut text = TxtBuilder::<Vec<u8>>::new();
     for (key, value) in &found.instance.meta {
-        // Settings allow no longer ones; other programs may have written them.
+        // Skip a pair that is too long. The config file rejects those, but other programs may have written the key.
         if let Ok(pair) = CharStr::from_slice(format!("{key}={value}").as_bytes()) {
             text.append_charstr(pair).ok()?;
         }
@@ -330,7 +332,7 @@ mod tests {
         assert_eq!(told(&query, &boards(7), false).0.split(' ').next(), Some("NOERROR"));
     }
 
-    /// A query as bytes, with an OPT record of this length and these flags.
+    /// Encodes a query, optionally with an OPT record that has this UDP size and these flags.
     fn asked(name: &str, kind: u16, opt: Option<(u16, u32)>) -> Vec<u8> {
         let mut query = vec![0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, u8::from(opt.is_some())];
         for label in name.split('.') {
@@ -348,12 +350,12 @@ mod tests {
         query
     }
 
-    /// The code of an answer, and how many records it has in each section.
+    /// Returns the response code, and the number of records in each section.
     fn code_and_counts(answer: &[u8]) -> (u8, [u8; 3]) {
         (answer[3] & 15, [answer[7], answer[9], answer[11]])
     }
 
-    /// As Unbound, BIND and systemd-resolved ask.
+    /// Unbound, BIND and systemd-resolved send such queries.
     #[test]
     fn resolvers_that_check_signatures_get_answers() {
         const DNSSEC_OK: u32 = 0x8000;

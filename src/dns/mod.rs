@@ -1,14 +1,15 @@
-//! Answers DNS queries for names below `solder.internal`, from this board's own copy of the services, also without a leader.
+//! A DNS server for names under `solder.internal`. It uses this board's local copy of the services, so it also works
+//! without a leader.
 //!
-//! | name | leads to |
+//! | name | resolves to |
 //! |---|---|
 //! | `web.solder.internal` | the healthy instances of a service: A, AAAA, SRV, TXT |
-//! | `v2.web.solder.internal` | those with a tag |
-//! | `_web._tcp.solder.internal` | the same with their ports: SRV |
+//! | `v2.web.solder.internal` | the healthy instances with the tag `v2` |
+//! | `_web._tcp.solder.internal` | the healthy instances with their ports: SRV |
 //! | `kitchen.board.solder.internal` | a board |
-//! | `0a000007.addr.solder.internal` | an address, for instances that have one of their own: the target of their SRV records |
+//! | `0a000007.addr.solder.internal` | an IP address: the SRV target of an instance that has its own address |
 //!
-//! All other names are refused, so this is no open resolver.
+//! Queries for all other names are refused, so this is not an open resolver.
 
 mod answer;
 mod question;

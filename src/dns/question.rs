@@ -1,27 +1,27 @@
-//! What a name means.
+//! Maps a queried DNS name to the service, board or address that it refers to.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The names that this board answers for.
+/// The labels of the zone that this board is authoritative for.
 pub(super) const ZONE: [&str; 2] = ["solder", "internal"];
 
-/// A name below the zone.
+/// What a name in the zone refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
     Zone,
     Service {
         name: String,
         tag: Option<String>,
-        /// `_web._udp`. `None`: the name does not say.
+        /// True for `_web._udp`, false for `_web._tcp`, and `None` if the name has no protocol.
         udp: Option<bool>,
     },
     Board(String),
     Address(IpAddr),
-    /// No name of this kind is ever there.
+    /// A name of this form never exists.
     Nothing,
 }
 
-/// `labels`: in small letters. `None`: the name is not below the zone.
+/// Parses a name from its lowercase labels. Returns `None` if the name is outside the zone.
 pub(super) fn wanted(labels: &[String]) -> Option<Wanted> {
     let inner = labels.len().checked_sub(ZONE.len())?;
     if labels[inner..] != ZONE {
@@ -41,7 +41,7 @@ pub(super) fn wanted(labels: &[String]) -> Option<Wanted> {
             Some(name) => service(name, None, Some(protocol == "_udp")),
             None => Wanted::Nothing,
         },
-        // Something is below them, but they have no records.
+        // These names have subdomains, so they exist, but they have no records.
         ["board" | "addr" | "_tcp" | "_udp"] => Wanted::Zone,
         [name] => service(name, None, None),
         [tag, name] => service(name, Some(tag), None),
@@ -57,7 +57,7 @@ fn address(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// The name of an address, for `wanted`.
+/// Returns the DNS name for an address. `wanted` parses it back.
 pub(super) fn name_of(address: IpAddr) -> String {
     let digits = match address {
         IpAddr::V4(address) => format!("{:08x}", address.to_bits()),

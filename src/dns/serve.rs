@@ -1,4 +1,4 @@
-//! Serves DNS by UDP and TCP.
+//! Serves DNS over UDP and TCP, and looks up the records for each query.
 
 use std::{
     io,
@@ -23,17 +23,17 @@ use crate::{
     types::Error,
 };
 
-/// Longer queries than this are of no use here.
+/// The size of the UDP receive buffer. No useful query is longer.
 const QUERY_BYTES_MAX: usize = 4096;
 
-/// Queries that wait while this board tries which instances answer. Further ones are dropped, and clients repeat them.
+/// How many queries can wait while this board probes instances. Further queries are dropped, and clients retry.
 const WAITING_MAX: usize = 64;
 
-/// Connections by TCP, of which a client needs one for a moment.
+/// The maximum number of TCP connections. A client needs only one, briefly.
 const CONNECTIONS_MAX: usize = 32;
 const CONNECTION: Duration = Duration::from_secs(10);
 
-/// The pause after an error of the system, such as too many open files.
+/// The pause after an operating system error, such as too many open files.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The sockets of one address.
@@ -42,11 +42,11 @@ pub struct Dns {
     tcp: Async<TcpListener>,
 }
 
-/// Errors: one line with the address.
+/// Binds the UDP and TCP sockets. The error is one line that includes the address.
 pub fn bind(address: SocketAddr) -> Result<Dns, String> {
     let bound = || -> io::Result<Dns> {
         let tcp = Async::<TcpListener>::bind(address)?;
-        // The same port, also if the system chose it.
+        // Use the TCP socket's port, in case the operating system chose it.
         let udp = Async::<UdpSocket>::bind(tcp.get_ref().local_addr()?)?;
         Ok(Dns { udp, tcp })
     };
@@ -64,7 +64,7 @@ struct Server {
     executor: Rc<LocalExecutor<'static>>,
 }
 
-/// Answers until it is dropped.
+/// Serves queries until the future is dropped.
 pub async fn serve(
     dns: Dns,
     cluster: Cluster,
@@ -101,7 +101,7 @@ async fn serve_udp(server: &Rc<Server>, socket: Rc<Async<UdpSocket>>) {
     }
 }
 
-/// A client that has gone needs no answer.
+/// Sends a response, unless it is empty. Ignores errors, because a client that is unreachable needs no response.
 async fn send(socket: &Async<UdpSocket>, answer: &[u8], to: SocketAddr) {
     if !answer.is_empty() {
         let _ = socket.send_to(answer, to).await;
@@ -143,10 +143,10 @@ impl Server {
         Ok(())
     }
 
-    /// Empty: there is no answer.
+    /// Returns the response to a query. An empty result means to send nothing.
     async fn answer(&self, query: &[u8], by_tcp: bool) -> Vec<u8> {
         match read(query) {
-            // One more than fits says that there are more.
+            // Look up one more record than fits, to detect truncation.
             Ok(query) => match self.look_up(&query.wanted, query.records_max(by_tcp) + 1).await {
                 Ok(records) => query.answer(&records, by_tcp),
                 Err(error) => {
@@ -158,7 +158,7 @@ impl Server {
         }
     }
 
-    /// `most`: how many instances are of use.
+    /// Looks up the records for a name, with at most `most` instances.
     async fn look_up(&self, wanted: &Wanted, most: usize) -> Result<Records, Error> {
         Ok(match wanted {
             Wanted::Zone => Records { exists: true, ..Records::default() },
@@ -194,7 +194,8 @@ impl Server {
     }
 }
 
-/// Chooses instances by chance, and their order. Clients use the first, so each comes first as often as its weight says.
+/// Picks up to `most` instances in weighted random order. Clients use the first instance, so the chance of being first
+/// is proportional to the weight.
 fn choose(instances: Vec<Found>, most: usize) -> Vec<Found> {
     let place = |found: &Found| match found.instance.weight {
         0 => f64::INFINITY,

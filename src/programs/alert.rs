@@ -1,4 +1,4 @@
-//! The program of `on-alert`. It gets the alert in environment variables, so that no text is ever read as code.
+//! Runs the `on-alert` program. The alert is passed in environment variables, so its text is never interpreted as code.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Program, run::run_with};
 
-/// Stands for this program where a device's name is expected. No device's name has a slash.
+/// Identifies the alert program where a device name is expected. Device names cannot contain a slash.
 pub const NAME: &str = "alert/send";
 
-/// The prefix of the keys by which boards agree on who sends alerts.
+/// The prefix of the keys that boards use to elect the sender of alerts.
 pub const ALERTS: &str = "solder/alerts/";
 
 pub const TIME_LIMIT: Duration = Duration::from_secs(20);
@@ -46,6 +46,6 @@ pub async fn run(program: &Program, json: &str) -> Result<String, String> {
         ("SOLDER_ALERT_FIX", &fix),
         ("SOLDER_ALERT_BOARD", &board),
     ];
-    // Scripts put these into headers of mails and requests, where a line break would start another header.
+    // Replace control characters. Scripts put these values in mail and HTTP headers, where a line break adds a header.
     run_with(program, None, &variables.map(|(name, text)| (name, text.replace(char::is_control, " ")))).await
 }

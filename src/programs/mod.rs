@@ -1,6 +1,6 @@
-//! Programs that the settings of this board name: they switch a device, read a sensor, check a service, or send an alert.
+//! Runs external programs that switch a device, read a sensor, check a service or send an alert.
 //!
-//! Only the board's own settings name programs: never a key, a request, or another board.
+//! Only this board's own configuration can specify a program. A key, a request or another board never can.
 
 pub mod alert;
 mod place;
@@ -13,7 +13,7 @@ pub use self::{
     run::run,
 };
 
-/// A program of this board with its first words. It is ended if it takes longer than the time.
+/// A program's path and fixed arguments. The program is killed if it exceeds the time limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
     pub words: Vec<String>,
@@ -21,7 +21,8 @@ pub struct Program {
 }
 
 impl Program {
-    /// Reads a program and its words. There is no shell that would read quotation marks or a pipe. The error is a sentence.
+    /// Parses a command line by splitting it at whitespace. No shell is involved, so shell syntax such as quotes and
+    /// pipes is rejected. The error is a message for the user.
     pub fn parse(text: &str, time_limit: Duration) -> Result<Program, String> {
         let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
         let is_for_shell = |word: &&String| {

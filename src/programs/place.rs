@@ -1,13 +1,15 @@
-//! Where programs run. The service has few rights, and what it starts has no more. So the package lets systemd start
-//! programs in a unit of their own, which an operator can give other rights:
+//! Runs a program either in a separate systemd unit or as a child process.
+//!
+//! The Solder service has few privileges, and its children have no more. So the package has systemd start programs in
+//! a separate unit, to which an operator can grant other privileges:
 //!
 //! ```text
-//!   solder serve --"blinds on"--> socket of systemd --> solder run-device - --> the program that the settings name
+//!   solder serve --"blinds on"--> systemd socket --> solder run-device - --> the configured program
 //!                <----"ok"-------
 //! ```
 //!
-//! Through the socket goes only the name of a device and its level, `service/NAME` for the check of a service, or an alert as JSON.
-//! Without a socket, programs are children of this process.
+//! The socket carries only a device's name and level, `service/NAME` for a service's health check, or an alert as JSON.
+//! If there is no socket, programs run as children of this process.
 
 use std::{
     os::unix::net::UnixStream,
@@ -24,15 +26,16 @@ use super::{
 };
 use crate::signal::within;
 
-/// How much longer than the program the unit may take.
+/// The extra time that the systemd unit gets on top of the program's time limit.
 pub const UNIT: Duration = Duration::from_secs(5);
 
-/// Where programs run.
+/// Where programs run: behind the systemd socket at this path, or as child processes if there is no path.
 #[derive(Clone, Debug, Default)]
 pub struct Place(pub Option<PathBuf>);
 
 impl Place {
-    /// Runs the program of `name`, and returns what it printed. An output's program gets the level, and that of alerts the alert.
+    /// Runs the program for `name` and returns its output. `level` is the level for an output device's program, or the
+    /// JSON for the alert program.
     pub async fn run(self, name: String, program: Program, level: Option<String>) -> Result<String, String> {
         let socket = match (&self.0, level.as_deref()) {
             (Some(socket), _) => socket,
@@ -60,7 +63,7 @@ async fn ask(socket: &Path, request: &str) -> io::Result<String> {
     text_of(&mut stream).await
 }
 
-/// The answer of the unit, as one text.
+/// Encodes a program's result as the unit's response on the socket.
 pub fn write_answer(result: &Result<String, String>) -> String {
     match result {
         Ok(text) => format!("ok {text}\n"),

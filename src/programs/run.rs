@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::Program;
 
-/// What is kept of a program's output; the rest is read and dropped.
+/// The number of bytes of a program's output to keep. The rest is read and discarded.
 const OUTPUT_BYTES_MAX: u64 = 4096;
 
 /// A shell that kills its process group if this process dies. Without it, a slow "on" could outlive a crash, and finish after the
@@ -19,7 +19,8 @@ impl Guard {
     /// Returns `None` on a system without a shell.
     fn start() -> Option<Guard> {
         let mut shell = std::process::Command::new("/bin/sh");
-        // Its input ends when this process does. It ignores the signals that a supervisor sends to all processes of a service.
+        // The shell's stdin closes when this process exits. The shell ignores the signals that a supervisor sends to
+        // all processes of a service.
         shell.args(["-c", "trap '' INT TERM HUP; read line; kill -KILL 0"]).process_group(0);
         smol::process::Command::from(shell)
             .stdin(Stdio::piped())
@@ -31,7 +32,7 @@ impl Guard {
     }
 }
 
-/// `last` becomes its last word. Returns what it has printed; the error is a sentence. No shell reads the words.
+/// Runs a program without a shell, with `last` as its final argument. Returns its output, or a message for the user.
 pub async fn run(program: &Program, last: Option<&str>) -> Result<String, String> {
     run_with(program, last, &[]).await
 }
@@ -44,7 +45,7 @@ pub(super) async fn run_with(
     let Some((name, words)) = program.words.split_first() else { return Err("it has no program".to_owned()) };
     let mut command = std::process::Command::new(name);
     command.args(words).args(last).envs(variables.iter().cloned());
-    // With all that it starts, so that all can be ended.
+    // Use a separate process group, so that the program can be killed together with its descendants.
     let guard = last.and_then(|_| Guard::start());
     let leader = guard.as_ref().map(|guard| guard.0.id());
     command.process_group(leader.and_then(|id| i32::try_from(id).ok()).unwrap_or(0));
@@ -70,7 +71,7 @@ pub(super) async fn run_with(
         }
         return Err(format!("{name} was killed: its time limit is {:?}", program.time_limit));
     };
-    // The program has exited normally, so what it has left in the background may continue.
+    // The program has exited normally, so let any background processes that it started keep running.
     if let Some(mut guard) = guard {
         drop(guard.0.kill());
     }
@@ -133,7 +134,7 @@ mod tests {
             limit *= 2;
         };
         let status = format!("/proc/{}/stat", child.trim());
-        // It stays in the table of processes until its parent, which is gone, would have asked for its status.
+        // The killed process may remain a zombie, because its parent is dead and cannot reap it.
         let is_gone = || std::fs::read_to_string(&status).map_or(true, |stat| stat.contains(") Z "));
         let ends = std::time::Instant::now() + Duration::from_secs(30);
         while !is_gone() && std::time::Instant::now() < ends {

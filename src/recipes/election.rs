@@ -1,4 +1,4 @@
-//! Elections: the key that has its turn leads, and its value is what the leader announces.
+//! Elections: the oldest key in the queue is the leader, and its value is what the leader announces.
 
 use crate::{
     member::Member,
@@ -8,7 +8,7 @@ use crate::{
 
 use super::queue::{below, by_creation, created_at, delete, first, only_if};
 
-/// The leader's key with its value, and the store's revision. `serializable`: as this board's own store has it.
+/// Returns the leader's record and the store's revision. With `serializable`, it reads only the local store.
 pub async fn leader(
     member: &Member,
     name: &[u8],
@@ -18,8 +18,8 @@ pub async fn leader(
     first(member, request, serializable).await
 }
 
-/// Changes the value of a candidate's key, unless the key is gone or was created again. Without a lease the key keeps its own.
-/// Returns the revision of the change; `None`: there was none.
+/// Changes the value of a candidate's key, unless the key was deleted or recreated. If `lease` is unset, the key keeps
+/// its lease. Returns the revision of the change, or `None` if nothing was changed.
 pub async fn proclaim(
     member: &Member,
     key: &Bytes,
@@ -33,7 +33,7 @@ pub async fn proclaim(
     Ok(succeeded.then_some(revision))
 }
 
-/// Deletes a candidate's key, unless it is gone or was created again. Returns the store's revision.
+/// Deletes a candidate's key, unless it was already deleted or recreated. Returns the store's revision.
 pub async fn resign(member: &Member, key: &Bytes, created: Revision) -> Result<Revision, Error> {
     let (_, revision) = only_if(member, vec![created_at(key, created)], delete(key)).await?;
     Ok(revision)

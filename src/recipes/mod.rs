@@ -1,20 +1,23 @@
-//! Recipes: what etcd's clients build out of keys, leases and watches, done by the member that is asked.
+//! Server-side locks and elections. These are the recipes that etcd clients build from keys, leases and watches, run by
+//! the member that receives the request.
 //!
 //! ```text
-//!   NAME/7b     created at revision 12    has its turn: it holds the lock, or leads
-//!   NAME/1f4    created at revision 15    waits until the key of revision 12 is gone
-//!   NAME/9      created at revision 16    waits until the key of revision 15 is gone
+//!   NAME/7b     created at revision 12    is first: it holds the lock, or is the leader
+//!   NAME/1f4    created at revision 15    waits until the key of revision 12 is deleted
+//!   NAME/9      created at revision 16    waits until the key of revision 15 is deleted
 //! ```
 //!
-//! A lease has one key below a name: the lease's id in hexadecimal. The oldest key has its turn. Keys and order are etcd's, so clients
-//! that do the same by themselves stand in the same queue.
+//! Each lease has one key under a name, ending in the lease ID in hexadecimal. The oldest key is the holder (it "has
+//! its turn"). The keys and their order are the same as in etcd, so clients that run the recipe themselves share the
+//! same queue.
 //!
-//! - Each key waits for the one before it only, so the end of a turn wakes one client, however many wait.
-//! - A key gets its turn only if a read finds it after there was no older one: a lease that has ended never does. After a wait, that
-//!   read is linearizable.
-//! - The key's create revision rises from turn to turn. It is the fencing revision, by which a resource can refuse an older turn.
+//! - Each waiter watches only the key before its own, so a release wakes one client, however many are waiting.
+//! - A key becomes the holder only if a read still finds it after all older keys were deleted. So an expired lease
+//!   never becomes the holder. After a wait, that read is linearizable.
+//! - Each holder's key has a higher create revision than the previous holder's. This is the fencing revision, which a
+//!   resource can use to reject an earlier holder.
 //!
-//! Not here: requests, HTTP, permissions.
+//! Requests, HTTP and permissions are handled in `api`.
 
 mod election;
 mod queue;

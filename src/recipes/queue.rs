@@ -1,4 +1,4 @@
-//! A queue of keys below a name.
+//! The queue behind locks and elections: the keys under one name, ordered by create revision.
 
 use crate::{
     member::{Applied, Member, RangeReader, WatchId, WatchNews, WatchRequest, WatchStream, changes_after},
@@ -10,34 +10,34 @@ use crate::{
     },
 };
 
-/// The watches of a place that waits.
+/// A waiter's two watches: on its own key, and on the key before it.
 const OWN: WatchId = WatchId(0);
 const BEFORE: WatchId = WatchId(1);
 
-/// The place of a lease in the queue of a name.
+/// A lease's entry in the queue of a lock or an election.
 pub struct Place {
     member: Member,
     queue: KeyRange,
     pub key: Bytes,
     /// The key's create revision.
     pub created: Revision,
-    /// The store's revision when the place was taken, or found again.
+    /// The store's revision when the entry was created or found to exist.
     pub revision: Revision,
-    /// The value that the key had already. `None`: the key is new.
+    /// The value that the key already had, or `None` if the key is new.
     pub found: Option<Bytes>,
 }
 
-/// Why a place never gets its turn.
+/// Why an entry failed to reach the front of the queue.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
 pub enum Gone {
-    /// The key was deleted, or its lease has ended.
+    /// The key was deleted, or its lease has expired.
     Key,
     #[from]
     Error(Error),
 }
 
 impl Place {
-    /// Puts the lease's key at the end of the queue. A lease that is in it already keeps its place and value.
+    /// Appends the lease's key to the queue. A lease that is already in the queue keeps its position and value.
     pub async fn take(member: &Member, name: &[u8], lease: LeaseId, value: Bytes) -> Result<Place, Error> {
         let queue = below(name);
         let key = Bytes::from([&queue.key[..], hexadecimal(lease).as_bytes()].concat());
@@ -56,8 +56,8 @@ impl Place {
         Ok(Place { member: member.clone(), queue, key, created, revision, found })
     }
 
-    /// The store's revision at which the key was the oldest. `None`: there is an older one. As this board's own store has it, which
-    /// knows at least what the transaction of `take` has seen.
+    /// Returns the store's revision at which this key was the oldest, or `None` if there is an older key. It reads the
+    /// local store, which has applied at least the transaction of `take`.
     pub async fn is_first(&self) -> Result<Option<Revision>, Gone> {
         match self.before().await? {
             (Some(_), _) => Ok(None),
@@ -65,24 +65,25 @@ impl Place {
         }
     }
 
-    /// Waits for the turn, and returns the store's revision at which the key was still there. After this future was dropped, the
-    /// place stays: see `leave`.
+    /// Waits until this key is the oldest, and returns a revision at which the key still existed. Dropping the future
+    /// leaves the entry in the queue. Use `leave` to remove it.
     pub async fn turn(&self) -> Result<Revision, Gone> {
         let mut stream = self.member.watch_stream();
         stream.create(OWN, deletion(&self.key, self.revision))?;
-        // The reads are boxed, because this waits most of the time.
+        // The reads are boxed, so that this future stays small while it waits.
         while let (Some(before), revision) = Box::pin(self.before()).await? {
             stream.create(BEFORE, deletion(&before.key, revision))?;
             self.wait(&mut stream).await?;
         }
-        // The key may have ended with its lease, which this board need not know yet.
+        // Use a linearizable read: the key's lease may have expired without this board knowing yet.
         Box::pin(self.check(false)).await
     }
 
-    /// Returns when the key before may be gone.
+    /// Waits until the preceding key may have been deleted.
     async fn wait(&self, stream: &mut WatchStream) -> Result<(), Gone> {
         let message = stream.next().await?;
-        // If history was compacted before the watch began, the end of the own key is noticed only when it has its turn.
+        // If history was compacted before the watch started, the deletion of this entry's key is missed here.
+        // It is then detected only when all older keys have been deleted.
         let is_deleted = matches!(&message.what, WatchNews::Events(events) if !events.is_empty());
         if message.watch == OWN && is_deleted {
             return Err(Gone::Key);
@@ -91,8 +92,8 @@ impl Place {
         Ok(())
     }
 
-    /// The newest of the older keys as this board's own store has it. No key can become older than this one, so keys that are gone
-    /// here are gone for good.
+    /// Returns the newest of the older keys, from the local store. A stale read is safe: no new key can be older than
+    /// this key, so an older key that is deleted locally is deleted for good.
     async fn before(&self) -> Result<(Option<RevRecord>, Revision), Error> {
         let request = RangeRequest {
             max_create_revision: Revision(self.created.0 - 1),
@@ -103,7 +104,8 @@ impl Place {
         first(&self.member, request, true).await
     }
 
-    /// The store's revision at which the key is still there. That no older key is left says nothing about the own one.
+    /// Checks that this entry's key still exists, and returns the store's revision. The absence of older keys does not
+    /// prove that.
     async fn check(&self, serializable: bool) -> Result<Revision, Gone> {
         let range = KeyRange::single(self.key.clone());
         let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
@@ -113,8 +115,8 @@ impl Place {
         }
     }
 
-    /// Gives up a place that waits. A place that has its turn stays until its lease ends, because the same client may have asked
-    /// another board meanwhile, and have got the lock there.
+    /// Leaves the queue if the entry is still waiting. An entry at the front stays until its lease ends, because the
+    /// same client may have retried on another board and acquired the lock there.
     pub async fn leave(&self) -> Result<(), Error> {
         while let (Some(before), _) = self.before().await? {
             let still_waits =
@@ -133,7 +135,7 @@ pub fn below(name: &[u8]) -> KeyRange {
     KeyRange::prefix(&[name, b"/"].concat())
 }
 
-/// The oldest or newest key first.
+/// Returns a request for the first key by create revision. The caller sets the sort order.
 pub(super) fn by_creation(range: KeyRange) -> RangeRequest {
     RangeRequest { range, limit: 1, sort_target: SortTarget::Create, ..RangeRequest::default() }
 }
@@ -159,7 +161,7 @@ async fn first_row(mut reader: RangeReader) -> Result<Option<RevRecord>, Error> 
     }
 }
 
-/// Holds if the key was created at this revision; 0: if there is no such key.
+/// Returns a comparison that holds if the key was created at `revision`. Revision 0 means that the key does not exist.
 pub(super) fn created_at(key: &Bytes, revision: Revision) -> Compare {
     let value = CompareValue::Create(revision);
     Compare { range: KeyRange::single(key.clone()), result: CompareResult::Equal, value }
@@ -187,22 +189,22 @@ fn outcome(applied: &Applied) -> &TxnOutcome {
     }
 }
 
-/// The key that the transaction has found.
+/// Reads the existing key that the transaction of `take` found.
 async fn read(member: &Member, applied: &Applied) -> Result<RevRecord, Error> {
     let [TxnPart::Range { range, .. }] = &outcome(applied).parts[..] else {
         unreachable!("a read led to {:?}", applied.outcome)
     };
     let row = first_row(member.range_at(range.clone()).await?).await?;
-    // The transaction has seen the key, and keeps for a while what it has seen.
+    // The transaction saw the key, and its revision stays pinned for a limited time.
     row.ok_or(Error::Timeout)
 }
 
-/// Watches for the end of a key after this revision.
+/// Returns a watch request for the deletion of `key` after `revision`.
 fn deletion(key: &Bytes, revision: Revision) -> WatchRequest {
     WatchRequest { no_put: true, ..changes_after(KeyRange::single(key.clone()), revision) }
 }
 
-/// As Go writes it, with a minus before negative numbers.
+/// Formats a lease ID in hexadecimal as Go does, with a minus sign for negative numbers.
 fn hexadecimal(LeaseId(id): LeaseId) -> String {
     let sign = if id < 0 { "-" } else { "" };
     format!("{sign}{:x}", id.unsigned_abs())
