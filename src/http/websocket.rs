@@ -262,7 +262,18 @@ impl AsyncWrite for Wire<'_> {
         }
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// With TLS, the end of a message stays in the session if the socket was full.
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Err(error) = self.connection.link.try_flush() {
+            if error.kind() != io::ErrorKind::WouldBlock {
+                return Poll::Ready(Err(error));
+            }
+            self.connection.enter(Phase::Write);
+            ready!(self.connection.link.poll_writable(cx))?;
+        }
+        if self.connection.link.phase() == Phase::Write {
+            self.connection.enter(self.phase());
+        }
         Poll::Ready(Ok(()))
     }
 

@@ -87,6 +87,34 @@ fn requests_and_answers_of_any_size() {
     assert!(server.ask(GOOD).ends_with("ignored\n"), "plain HTTP is served beside it");
 }
 
+/// Each client sends one message more than the previous one before it reads. For some client, the server's socket
+/// therefore becomes full during the last message.
+#[test]
+fn the_last_websocket_message_arrives_when_the_socket_was_full() {
+    const BYTES: u16 = 8 << 10;
+    let upgrade = b"GET /websocket HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+        Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n";
+    let (length, text) = (BYTES.to_be_bytes(), [b'x'; BYTES as usize]);
+    let request = [&b"\x81\xfe"[..], &length[..], &[0; 4][..], &text[..]].concat();
+    let echo = [&b"\x81\x7e"[..], &length[..], &text[..]].concat();
+
+    let server = server(Limits::default());
+    let mut clients = Vec::new();
+    for messages in 1..=32 {
+        let mut client = connect(&server);
+        client.write_all(upgrade).expect("the server reads");
+        assert!(answer(&mut client).0.starts_with("HTTP/1.1 101"));
+        client.write_all(&request.repeat(messages)).expect("the server reads");
+        client.flush().expect("the server reads");
+        clients.push((messages, client));
+    }
+    for (messages, mut client) in clients {
+        let mut received = vec![0; messages * echo.len()];
+        client.read_exact(&mut received).unwrap_or_else(|error| panic!("{messages} messages: {error}"));
+        assert!(received == echo.repeat(messages), "{messages} messages");
+    }
+}
+
 #[test]
 fn a_client_that_leaves_is_noticed() {
     let server = server(Limits::default());
