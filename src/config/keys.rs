@@ -38,7 +38,7 @@ pub(super) struct Used {
 
 const NO_TLS: &str = "Solder does not support this TLS setting. Remove it only if you do not rely on it";
 const NO_TUNING: &str = "Solder's store is not bbolt";
-const NO_GRPC: &str = "Solder speaks HTTP/JSON, not gRPC";
+const NO_GRPC: &str = "Solder's gRPC server has no such setting";
 const NO_V2: &str = "there is no v2 store";
 const NO_PROXY: &str = "there is no v2 proxy";
 const NOT_FILES: &str = "the log goes to standard error, one line an event";
@@ -270,7 +270,7 @@ pub(super) const KEYS: &[Key] = table! {
             "discovery-dial-timeout" "discovery-request-timeout" "discovery-keepalive-time" "discovery-keepalive-timeout"
             switch "discovery-insecure-transport";
         needless(NO_V2) => "v2-deprecation";
-        needless("there are no certificates in this version") => "self-signed-cert-validity";
+        needless("Solder sets the validity of its certificates") => "self-signed-cert-validity";
         needless("Solder is not a Go program") => switch "enable-pprof";
         needless("there is one level of detail") => "metrics";
         needless(NOT_FILES) => "logger" "log-outputs";
