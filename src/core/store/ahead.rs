@@ -1,26 +1,30 @@
-//! Rows in the database that are ahead of its state.
+//! Cleans up after an interrupted flush, which leaves rows in the database that are newer than its recorded state.
 //!
 //! ```text
 //!   state as of entry 700 | rows of 701 .. 900, flushed so far, not all of them
 //! ```
 //!
-//! A flush of many changes takes several transactions (`flush`). The last one moves the state; the earlier ones only add records to
-//! `revs`, then versions to `keys`. No read goes beyond the state's revision, so they change nothing until then. If the flush does not
-//! end, because the power fails or the card is full, they stay. They are removed before anything else can take their revisions: the
-//! log may have lost the entries that they came from, or another board may send its content.
+//! A large flush takes several transactions (see `flush`). Only the last transaction updates the state. The earlier
+//! ones add records to `revs`, then versions to `keys`. Reads never go past the state's revision, so these rows are
+//! invisible until the flush completes.
 //!
-//! To remove rows needs room, since LMDB writes changed pages to new places. So a store that is opened on a full card keeps them, and
-//! hides them from all reads; everything that it applies is in its layers. The next flush removes them first.
+//! If a power failure or a full disk interrupts the flush, the rows remain. The store must delete them before anything
+//! reuses their revisions: the WAL may have lost the entries that they came from, or a transfer from another board may
+//! arrive.
 //!
-//! Each version has its record in the database, because records are written first.
+//! Deleting rows needs free space, because LMDB writes modified pages to new locations. A store that is opened on a
+//! full disk therefore keeps the rows and hides them from all reads. The entries that it applies go into its in-memory
+//! layers. The next flush starts by deleting the hidden rows.
+//!
+//! Records are written before versions, so every leftover version has its record in the database.
 
 use super::{Backend, Row, Rows, Snapshot, Store, StoreError, Table, Transaction, format, versions};
 use crate::types::KeyRev;
 
-/// A removed record changes about this many pages: its leaves in `revs` and `keys`, and the pages above.
+/// Deleting a record modifies about this many pages: its leaves in `revs` and `keys`, and their parents.
 const PAGES_PER_RECORD: u32 = 3;
 
-/// All rows after a place in history.
+/// The leftover rows of an interrupted flush: all rows newer than `state`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ahead {
     /// The last change in the state of the database.
@@ -38,7 +42,7 @@ impl Ahead {
         Ok(backend.read()?.seek(Table::Revs, &self.begins_at())?.is_none())
     }
 
-    /// Removes the rows in synced transactions, and calls `between` after each. After `Full` some may be left.
+    /// Deletes the rows in synced transactions, calling `between` after each one. After `Full`, some rows may remain.
     pub(super) fn remove(&self, backend: &dyn Backend, between: &mut dyn FnMut()) -> Result<(), StoreError> {
         while !self.is_empty(backend)? {
             backend.write(&mut |txn| remove(txn, &self.begins_at(), self.records))?;
@@ -49,7 +53,8 @@ impl Ahead {
 }
 
 impl Store {
-    /// Removes or hides what an earlier start has left. While a transfer is under way there is nothing.
+    /// Deletes the rows left by an interrupted flush, or hides them if the database is full or read-only. There are no
+    /// such rows while a transfer is being received.
     pub(super) fn settle_ahead(&mut self) -> Result<(), StoreError> {
         self.hidden = None;
         let Some(ahead) = self.ahead().filter(|_| self.mark.is_none()) else { return Ok(()) };
@@ -70,7 +75,7 @@ impl Store {
         }
     }
 
-    /// Removes what a flush has left. While a transfer is under way there is nothing.
+    /// Deletes the rows left by an interrupted flush. There are no such rows while a transfer is being received.
     pub(super) fn remove_ahead(&mut self) -> Result<(), StoreError> {
         if let Some(ahead) = self.ahead().filter(|_| self.mark.is_none()) {
             ahead.remove(&*self.backend, &mut || {})?;
@@ -84,13 +89,13 @@ impl Store {
         self.flushed.as_ref().map(|as_of| Ahead { state: as_of.last_change(), records })
     }
 
-    /// The database as of its state.
+    /// Opens a snapshot of the database as of its recorded state, without the hidden rows.
     pub(super) fn base(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
         read(&*self.backend, self.hidden)
     }
 }
 
-/// Removes some records at or after `from`, with their versions.
+/// Deletes up to `records` records at or after `from`, together with their versions.
 fn remove(txn: &mut dyn Transaction, from: &[u8], records: usize) -> Result<(), StoreError> {
     let mut rows = Vec::new();
     for row in txn.scan(Table::Revs, from)?.take(records) {
@@ -118,14 +123,14 @@ pub(super) fn read(
     })
 }
 
-/// A view as of `state`.
+/// A snapshot that hides all rows newer than `state`.
 struct Behind<'a> {
     whole: Box<dyn Snapshot + 'a>,
     state: KeyRev,
 }
 
 impl Behind<'_> {
-    /// Damaged rows are shown, so that the reader reports them.
+    /// Returns whether a row is visible. Corrupt rows are visible, so that the reader reports them.
     fn shows(&self, table: Table, key: &[u8]) -> bool {
         match table {
             Table::Revs => key < &format::rev_key(self.state.next())[..],
@@ -169,7 +174,7 @@ impl Snapshot for Behind<'_> {
         let shows =
             move |row: &Result<Row<'_>, _>| row.as_ref().map_or(true, |(key, _)| self.shows(table, key));
         Ok(match table {
-            // In order of their revisions, so all others follow the first hidden one.
+            // These rows are ordered by revision, so everything after the first hidden row is hidden too.
             Table::Revs => Box::new(rows.take_while(shows)),
             _ => Box::new(rows.filter(shows)),
         })

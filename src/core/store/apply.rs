@@ -1,13 +1,13 @@
-//! Applies commands: in memory, in order, with the same result on every board.
+//! Applies commands to the in-memory state. Applying is deterministic: every board gets the same result.
 //!
 //! ```text
-//!   check (stateless) -> alarms -> auth revision -> what the command needs -> changes of rows -> state
+//!   check (stateless) -> alarms -> auth revision -> the command's preconditions -> row changes -> state
 //! ```
 //!
-//! - A command is refused before its first change, or not at all.
-//! - Every change of a row goes through `Apply::set_near`, which adds it to the state's hash.
-//! - A command may pause between two changes (`unfinished`). When it goes on, it does each thing only once.
-//! - Later parts of a command see its earlier changes: they read at `here()`.
+//! - A command can only be rejected before its first change.
+//! - Every row change goes through `Apply::set_near`, which adds it to the state hash.
+//! - A command may pause between two changes (see `unfinished`). When it resumes, it skips the changes already made.
+//! - Later operations of a command see its earlier changes, because they read at `here()`.
 
 use crc32fast::Hasher;
 
@@ -25,6 +25,7 @@ use crate::types::{
     Outcome, PutOutcome, PutRequest, Revision, Term, limits,
 };
 
+/// The context for applying one entry, or one part of a large entry.
 pub(super) struct Apply<'a> {
     pub(super) base: &'a dyn Snapshot,
     pub(super) pending: &'a mut Pending,
@@ -33,11 +34,11 @@ pub(super) struct Apply<'a> {
     pub(super) course: Course,
     pub(super) pace: Pace,
     pub(super) hasher: Hasher,
-    /// The number of keys changed so far, which is also the next change's place in its revision.
+    /// The number of keys changed so far, which is also the sub-revision of the next change.
     pub(super) changes: u32,
 }
 
-/// Why a command stopped: a rule refused it, this board failed, or it paused.
+/// Why a command stopped early: it was rejected, this board's storage failed, or it paused.
 #[derive(derive_more::From)]
 pub(super) enum Stop {
     #[from]
@@ -54,7 +55,7 @@ pub(super) enum Executed {
 }
 
 impl<'a> Apply<'a> {
-    /// `allowed_at`: the auth revision under which a client was allowed to do this.
+    /// Executes a command. For a client's write, `allowed_at` is the auth revision at which it was authorized.
     pub(super) fn command(
         &mut self,
         command: &Command,
@@ -78,7 +79,7 @@ impl<'a> Apply<'a> {
         }
     }
 
-    /// Ends an entry: updates the store's state.
+    /// Completes an entry by updating the applied entry, the revision and the state hash.
     pub(super) fn finish(mut self, applied: EntryId) {
         self.state.applied = applied;
         self.state.revision = self.revision();
@@ -92,7 +93,7 @@ impl<'a> Apply<'a> {
         if self.changes == 0 { self.state.revision } else { self.state.revision.next() }
     }
 
-    /// The current place in history.
+    /// The position in history that includes the command's changes so far.
     pub(super) fn here(&self) -> KeyRev {
         match self.changes.checked_sub(1) {
             None => KeyRev::end_of(self.state.revision),
@@ -135,7 +136,8 @@ impl<'a> Apply<'a> {
                     let is_other = row.incarnation != 0 && row.incarnation != *incarnation;
                     (row.name, row.client_urls) = (name.clone(), client_urls.clone());
                     (row.level, row.incarnation) = (*level, *incarnation);
-                    // The member has lost its data, and with it its votes, so no board may use its id again.
+                    // A different incarnation means that the member has lost its data, including its votes. No board
+                    // may use its id again.
                     if is_other { Err(Error::MemberNotFound) } else { Ok(()) }
                 })
             }
@@ -172,9 +174,9 @@ impl<'a> Apply<'a> {
         Ok(())
     }
 
-    /// Puts a key. Everything that the put needs was checked before.
+    /// Puts a key. The caller has already checked the put's preconditions.
     pub(super) fn put(&mut self, put: &PutRequest) -> Result<PutOutcome, StoreError> {
-        // Changes of an earlier part are skipped, so the old version need not be looked up.
+        // A put that was applied before a pause is skipped, so the old version is only needed for `prev_kv`.
         let is_done = self.changes < self.course.done();
         let before =
             if is_done && !put.prev_kv { None } else { self.view().live_at(&put.key, self.here())? };
@@ -214,7 +216,7 @@ impl<'a> Apply<'a> {
         Ok(())
     }
 
-    /// Moves a key from one lease to another; `NONE` is no lease. `apart_bytes`: see `Layer::set`.
+    /// Moves a key from one lease to another (`NONE` means no lease). For `apart_bytes`, see `Layer::set`.
     pub(super) fn hold(&mut self, key: &[u8], before: LeaseId, after: LeaseId, apart_bytes: u64) {
         if before == after {
             return;
@@ -239,8 +241,10 @@ impl<'a> Apply<'a> {
         self.changes += 1;
     }
 
-    /// Called between two changes. Closes a layer that is large enough, and pauses the command when it is time to, but never
-    /// before it has made at least one new change. `under_way`: the last deleted key, and the number of deleted ones.
+    /// Called between two changes. Seals the active layer if it is large enough, and pauses the command if `Pace` says
+    /// so. To guarantee progress, it never pauses before the command has made at least one new change.
+    ///
+    /// During a delete, `under_way` holds the last deleted key and the number of keys deleted so far.
     pub(super) fn breathe(&mut self, under_way: Option<(&[u8], u32)>) -> Result<(), Stop> {
         let changes = self.changes.saturating_sub(self.course.done());
         if changes == 0 {
@@ -340,7 +344,7 @@ impl<'a> Apply<'a> {
     }
 }
 
-/// A leader's own proposals take effect only in its own term.
+/// Rejects a command whose entry is not from term `only_in`. A leader's own proposals only take effect in its term.
 pub(super) fn need_term(only_in: Option<Term>, term: Term) -> Result<(), Error> {
     if only_in.is_some_and(|only| only != term) { Err(Error::LeaderChanged) } else { Ok(()) }
 }

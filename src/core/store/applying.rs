@@ -1,4 +1,4 @@
-//! Applies entries one after the other, and continues commands that have paused.
+//! Applies log entries in order, and resumes commands that have paused.
 
 use crc32fast::Hasher;
 
@@ -15,21 +15,21 @@ use crate::types::{Command, Entry, EntryId, Outcome, Payload};
 #[must_use]
 pub enum Applying {
     Done(Outcome),
-    /// Only a part was applied: the pending limit is reached, or other requests must get their turn. Readers see nothing of it
-    /// yet. Apply the same entry again once `pending_full` returns false; no other entry may come first.
+    /// The entry was only partly applied, because the pending limit was reached or other requests need to run. Readers
+    /// see none of its changes yet. Apply the same entry again, before any other, once `pending_full` returns false.
     Paused,
 }
 
 impl Store {
-    /// An entry that is applied only in part, with the number of keys that it has changed so far.
+    /// Returns the partly applied entry, if any, and the number of keys that it has changed so far.
     pub fn unfinished(&self) -> Option<(EntryId, u32)> {
         self.unfinished.as_ref().map(|unfinished| (unfinished.entry, unfinished.changes))
     }
 
     /// Applies the next entry in memory, or a part of it if it changes very many keys.
     ///
-    /// Errors mean that this board cannot go on: its database cannot be read, or this build does not know the entry. The store
-    /// must not be used any more.
+    /// Errors are fatal: the database is unreadable, or this version of Solder cannot decode the entry. The store must
+    /// not be used afterwards.
     pub fn apply(&mut self, entry: &Entry) -> Result<Applying, StoreError> {
         let applied = self.applied();
         assert!(
@@ -50,7 +50,7 @@ impl Store {
         Ok(applying)
     }
 
-    /// Checks that this entry is the half-applied one, if there is one. A log that was cut by hand may have lost that.
+    /// If an entry is partly applied, checks that `entry` is that entry. A manually truncated WAL may have lost it.
     fn check_goes_on(&self, entry: EntryId) -> Result<(), StoreError> {
         match &self.unfinished {
             Some(half_done) if half_done.entry != entry => Err(StoreError::Corrupt {

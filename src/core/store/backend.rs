@@ -1,13 +1,13 @@
-//! What the store needs of a database: tables of ordered bytes, consistent views, and one synced transaction at a time.
+//! The interface between the store and its database: ordered tables of bytes, consistent snapshots, and one synced
+//! write transaction at a time.
 //!
-//! There are two: LMDB (`lmdb`), and one in memory for tests (`tests/support/twin.rs`).
-//!
-//! Not here: what the bytes mean.
+//! There are two implementations: LMDB (`lmdb`), and an in-memory database for tests (`tests/support/twin.rs`). A
+//! backend does not interpret the bytes that it stores.
 
 use super::StoreError;
 use crate::types::{KeyRev, Revision};
 
-/// The tables. Their keys are ordered as bytes; `format` draws their rows.
+/// The database's tables. Keys are ordered bytewise. The `format` module shows the layout of the rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Table {
     /// (user key, newest revision first) -> that version without its value.
@@ -46,9 +46,10 @@ pub type Row<'a> = (&'a [u8], &'a [u8]);
 /// Rows in ascending order of their keys.
 pub type Rows<'a> = Box<dyn Iterator<Item = Result<Row<'a>, StoreError>> + 'a>;
 
-/// A consistent view. Keep it short: while one is open, the database can neither reuse space nor grow.
+/// A consistent view of the database. Drop it quickly: while a snapshot is open, the database can neither reuse space
+/// nor grow.
 pub trait Snapshot {
-    /// The last change that belongs to the view. Rows of `Table::Keys` may have later ones, too.
+    /// The last change that this snapshot includes. Rows of `Table::Keys` may also contain later versions.
     fn state(&self) -> KeyRev {
         KeyRev::end_of(Revision(i64::MAX))
     }
@@ -68,29 +69,29 @@ pub trait Snapshot {
     fn scan(&self, table: Table, key: &[u8]) -> Result<Rows<'_>, StoreError>;
 }
 
-/// The only transaction that writes. It reads its own writes.
+/// A write transaction. Only one is open at a time, and it sees its own writes.
 pub trait Transaction: Snapshot {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError>;
 
-    /// Deletes a row. A missing row is no error.
+    /// Deletes a row. It is not an error if the row does not exist.
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError>;
 
     /// Deletes every row of the table.
     fn clear(&mut self, table: Table) -> Result<(), StoreError>;
 }
 
-/// The work of a transaction. It may run more than once (from the start, after the database had to grow), so it must keep nothing
-/// of an earlier run.
+/// The body of a write transaction. It is run again from the start if the database had to grow, so it must not carry
+/// state over from an earlier run.
 pub type Work<'a> = dyn FnMut(&mut dyn Transaction) -> Result<(), StoreError> + 'a;
 
-/// Checks a copy before it replaces the database. An error says what is wrong with it.
+/// Validates a defragmented copy before it replaces the database. An error describes what is wrong with the copy.
 pub type Inspect<'a> = dyn FnMut(&dyn Snapshot) -> Result<(), StoreError> + 'a;
 
 pub trait Backend: Send + Sync {
-    /// A view of the committed data. A thread must not hold two.
+    /// Opens a snapshot of the committed data. A thread must not hold two snapshots at once.
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError>;
 
-    /// Tells whether `write` always fails.
+    /// Returns whether the database is read-only, in which case `write` always fails.
     fn is_read_only(&self) -> bool {
         false
     }
@@ -98,18 +99,19 @@ pub trait Backend: Send + Sync {
     /// Runs `work` in one transaction. `Ok`: everything is on stable storage. `Err`: nothing was changed.
     fn write(&self, work: &mut Work<'_>) -> Result<(), StoreError>;
 
-    /// Reserves space for the next transactions, as far as possible. `Full`: that failed, but they may still find enough space.
+    /// Tries to reserve disk space for the next transactions. Returns `Full` if it cannot, although the transactions
+    /// may still find enough space.
     fn secure(&self) -> Result<(), StoreError>;
 
     /// The size of the database. Costs about as much as one read.
     fn usage(&self) -> Result<Usage, StoreError>;
 
-    /// Writes a synced copy without unused pages beside the database. Nothing may be written until it is adopted. `Full`: there
-    /// is no space for it, and nothing was changed.
+    /// Writes a synced copy without unused pages next to the database. The caller must not write to the database until
+    /// the copy is adopted. Returns `Full`, and changes nothing, if there is no space for the copy.
     fn make_copy(&self) -> Result<(), StoreError>;
 
-    /// Replaces the database with the copy, if that passes the check. Waits until no view is open. After an error the process
-    /// ends; the next one finds either the database or the copy.
+    /// Waits until no snapshot is open, then replaces the database with the copy if the copy passes `check`. Errors are
+    /// fatal. The next start finds either the old database or the copy.
     fn adopt_copy(&self, check: &mut Inspect<'_>) -> Result<(), StoreError>;
 }
 
@@ -120,10 +122,10 @@ pub struct Usage {
     pub page_bytes: u32,
     /// The pointer size of the build that wrote the file.
     pub word_bits: u32,
-    /// The file's length. It includes unused pages: it is `used_bytes` plus what defragmenting gives back.
+    /// The file's length, including unused pages: `used_bytes` plus what defragmenting would reclaim.
     pub file_bytes: u64,
     /// The size of the pages in use.
     pub used_bytes: u64,
-    /// The most that the pages in use can become.
+    /// The upper limit for `used_bytes`.
     pub capacity_bytes: u64,
 }

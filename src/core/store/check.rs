@@ -1,5 +1,6 @@
-//! Checks a command without looking at any state: before it is proposed, so that no hopeless command is logged, and again when it
-//! is applied. These are etcd's rules (server/etcdserver/api/v3rpc/key.go), with limits on keys and nesting.
+//! Stateless validation of commands. It runs before a command is proposed, to keep invalid commands out of the Raft
+//! log, and again when the command is applied. The rules are etcd's (server/etcdserver/api/v3rpc/key.go), plus limits
+//! on key length and nesting depth.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,7 @@ use crate::types::{
     RangeRequest, TxnOp, TxnRequest, limits,
 };
 
-/// Refuses a command that fails whatever the store holds.
+/// Rejects a command that would fail regardless of the store's contents.
 pub fn check(command: &Command) -> Result<(), Error> {
     match command {
         Command::Put(put) => check_put(put),
@@ -79,7 +80,8 @@ fn check_length(key: &[u8]) -> Result<(), Error> {
     if key.len() > limits::KEY_BYTES_MAX { Err(Error::KeyTooLong { bytes: key.len() }) } else { Ok(()) }
 }
 
-/// A nested transaction may use as many operations as the longest list of its parent leaves over.
+/// Checks each operation and the operation limit. A nested transaction's limit is its parent's limit minus the length
+/// of the parent's longest list.
 fn check_ops(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), Error> {
     let ops = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     if ops > ops_max || depth > limits::TXN_DEPTH_MAX {
@@ -118,8 +120,8 @@ struct Writes<'a> {
     deletes: Ranges<'a>,
 }
 
-/// A set of keys that are in one of many ranges. Nested transactions can hold a hundred thousand deletes and as many puts, so a
-/// key must not be compared with one range after the other: overlapping ranges are merged, and the result is ordered.
+/// A union of key ranges, sorted, with overlapping ranges merged. Nested transactions can hold 100 000 deletes and as
+/// many puts, so comparing each key with every range would be too slow.
 #[derive(Default)]
 struct Ranges<'a>(BTreeMap<&'a [u8], Until<'a>>);
 
@@ -132,8 +134,8 @@ impl<'a> Ranges<'a> {
         let until = match range.end() {
             RangeEnd::Single => Until(&range.key, true),
             RangeEnd::Before(end) => Until(end, false),
-            // Here etcd takes the zero byte literally, as an end before every key. So puts in the same transaction do not
-            // conflict with a delete without an end.
+            // etcd treats the zero byte literally here, as an end before every key. As a result, an open-ended delete
+            // does not conflict with puts in the same transaction.
             RangeEnd::Open => return,
         };
         if !range.is_empty() {
@@ -142,7 +144,7 @@ impl<'a> Ranges<'a> {
     }
 
     fn join(&mut self, mut from: &'a [u8], mut until: Until<'a>) {
-        // Goes backwards from the end: each range that begins in the new one, or overlaps it, is merged into it.
+        // Work backwards from the end, merging every range that overlaps or touches the new range.
         while let Some((begin, end)) = self.last_before(until)
             && end >= Until(from, false)
         {
@@ -162,7 +164,8 @@ impl<'a> Ranges<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// A key may be put once, and not if it is also deleted. (Two branches that exclude each other may both put it.)
+    /// Records a put. A key may be put only once, and not if it is also deleted. Two mutually exclusive branches may
+    /// both put the same key.
     fn put(&mut self, key: &'a Bytes, other_branch: &BTreeSet<&'a Bytes>) -> Result<(), Error> {
         let twice = !self.puts.insert(key) && !other_branch.contains(key);
         if twice || self.deletes.contains(key) {
@@ -172,8 +175,8 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// etcd's `checkIntervals`: first this branch's deletes, then nested transactions in their order, then its puts. So a nested put
-/// before a nested delete of the same key passes, and the other way round does not.
+/// Follows etcd's `checkIntervals`: this branch's deletes first, then nested transactions in order, then this branch's
+/// puts. As a result, a nested put followed by a nested delete of the same key passes, but the reverse order fails.
 fn check_duplicates(ops: &[TxnOp]) -> Result<Writes<'_>, Error> {
     let mut writes = Writes::default();
     for op in ops {
@@ -276,7 +279,7 @@ mod tests {
         }
     }
 
-    /// As many operations as fit into a command. Compared one by one, they would stop every board for minutes.
+    /// Uses as many operations as fit into a command. Comparing them pairwise would stall every board for minutes.
     #[test]
     fn many_deletes_and_many_puts_are_quick() {
         let mut number = 0u32;

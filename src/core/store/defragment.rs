@@ -1,24 +1,24 @@
-//! Defragmenting: gives the disk space of unused pages back.
+//! Defragmentation: returns the disk space of unused pages to the file system.
 //!
 //! ```text
 //!   start_defragment --DefragmentJob--> run, on the flush thread --report or error--> finish_defragment
 //! ```
 //!
-//! - While the job runs there is no flush: applied data stays pending, until `pending_full` stops further entries.
-//! - Reads go on, except while `finish_defragment` exchanges the files.
-//! - Whenever the process ends, the database is the old file or the new one, and both have the same content.
+//! - No flush runs during the job. Applied changes stay pending, and `pending_full` eventually blocks further entries.
+//! - Reads continue, except while `finish_defragment` swaps the files.
+//! - After a crash at any point, the database is either the old file or the new file. Both have the same contents.
 
 use super::{Backend, Job, Store, StoreError, Usage, state};
 use crate::types::EntryId;
 
-/// The work of defragmenting. Can be sent to the thread that waits for the disk.
+/// A defragmentation job, which can be sent to the flush thread.
 #[derive(Debug)]
 pub struct DefragmentJob {
     /// The last entry in the database.
     flushed: EntryId,
 }
 
-/// The result of the job: there is a copy beside the database.
+/// The result of a successful job, which has written a copy next to the database.
 #[derive(Debug)]
 pub struct DefragmentReport {
     /// The last entry that must be in the copy.
@@ -33,8 +33,10 @@ pub struct Defragmented {
 }
 
 impl DefragmentJob {
-    /// Makes the copy. On errors the database is unchanged. `Full`: the free disk space is not enough for the pages in use (the
-    /// message says how much is needed); the job may be repeated. Any other error ends the process.
+    /// Writes the copy. An error leaves the database unchanged.
+    ///
+    /// `Full` means that the pages in use do not fit into the free disk space. Its message says how much space is
+    /// needed, and the job may be retried. Any other error is fatal.
     pub fn run(&self, backend: &dyn Backend) -> Result<DefragmentReport, StoreError> {
         backend.make_copy()?;
         Ok(DefragmentReport { flushed: self.flushed })
@@ -42,7 +44,7 @@ impl DefragmentJob {
 }
 
 impl Store {
-    /// `None`: another job is running, or the store is catching up.
+    /// Creates the job. Returns `None` if another job is running or the store is catching up.
     pub fn start_defragment(&mut self) -> Option<DefragmentJob> {
         if !self.may_start_job() {
             return None;
@@ -51,8 +53,8 @@ impl Store {
         Some(DefragmentJob { flushed: self.flushed() })
     }
 
-    /// Replaces the database with the copy. That blocks reads for a few milliseconds. Returns the job's error, if there was one:
-    /// after `Full` nothing has changed; any other error ends the process.
+    /// Replaces the database with the copy, which blocks reads for a few milliseconds. If the job failed, returns its
+    /// error. After `Full` nothing has changed. Any other error is fatal.
     pub fn finish_defragment(
         &mut self,
         result: Result<DefragmentReport, StoreError>,

@@ -1,6 +1,6 @@
-//! Deletes of many keys: ranges, and the end of a lease.
+//! Commands that can delete many keys: range deletes and lease revocations.
 //!
-//! There is no limit on the number of keys. So they are read in groups, and the command may pause between any two of them.
+//! The number of keys is unlimited, so they are read in batches, and the command may pause between any two keys.
 
 use super::{
     StoreError, Table,
@@ -16,14 +16,14 @@ use crate::types::{
     RangeRequest, Term,
 };
 
-/// Keys in one group.
+/// The number of keys read in one batch.
 const KEYS_AT_A_TIME: usize = 256;
 
 /// A key to be deleted.
 struct Doomed {
     key: Bytes,
     lease: LeaseId,
-    /// The distance of its rows from those of the previous key.
+    /// The distance in bytes between this key's rows and the previous key's rows.
     apart_bytes: u64,
 }
 
@@ -53,7 +53,7 @@ impl Apply<'_> {
             let keys = self.some_keys(&mut bounds, at)?;
             let mut lease_before = LeaseId::NONE;
             for Doomed { key, lease, apart_bytes } in &keys {
-                // The rows of one lease are adjacent, like its keys.
+                // Consecutive keys of the same lease have adjacent rows in `lease_keys`.
                 let lease_apart = if *lease == lease_before { 0 } else { FAR_APART };
                 lease_before = *lease;
                 self.delete(key, *lease, *apart_bytes, lease_apart);
@@ -85,7 +85,8 @@ impl Apply<'_> {
         self.change(key, &Version::TOMBSTONE, &[], apart_bytes);
     }
 
-    /// Deletes the keys of a lease, then the lease itself. So until the end it exists with the keys that it still holds.
+    /// Deletes a lease's keys, then the lease itself. While the command is paused, the lease still exists and holds the
+    /// remaining keys.
     pub(super) fn revoke(&mut self, id: LeaseId, only_in: Option<Term>, term: Term) -> Result<Outcome, Stop> {
         need_term(only_in, term)?;
         if self.view().lease(id)?.is_none() {
@@ -97,11 +98,11 @@ impl Apply<'_> {
         Ok(Outcome::LeaseRevoked { revision: self.revision() })
     }
 
-    /// The lease no longer holds the keys that were deleted already, so all its remaining keys must be deleted.
+    /// Deletes all keys that the lease still holds. Keys deleted before a pause are no longer attached to the lease.
     fn delete_held(&mut self, id: LeaseId) -> Result<(), Stop> {
         self.changes = self.course.done();
         let mut after = self.course.under_way().map(|UnderWay { after, .. }| after);
-        // Reading from the start shows no distance to the first key.
+        // The first key has no predecessor, so its distance is measured from the start of the table.
         let mut before = Vec::new();
         loop {
             let keys = self.view().lease_keys(id, after.as_deref(), KEYS_AT_A_TIME)?;

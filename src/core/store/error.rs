@@ -1,16 +1,16 @@
-//! Errors of this board. Errors of a request are in `types::Error`.
+//! Storage failures on this board. Errors caused by a request are in `types::Error`.
 
 use std::{io, path::PathBuf};
 
 use crate::types::{DecodeError, Error};
 
-/// An error of this board. All except `Full` end the process. Each says where it happened and what to do.
+/// A storage failure. Every variant except `Full` is fatal. Messages say where it happened and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// There is no space on the disk or in the map. Nothing was changed, and the same call may be repeated once there is space.
+    /// The disk or LMDB's memory map is full. Nothing was changed, and the call may be retried once there is space.
     #[error("store: no room: {what}")]
     Full { what: String },
-    /// Data is not what was written.
+    /// The stored data is corrupt.
     #[error(
         "store: damaged: {what}: restore this member from its peers (remove it, clear its data directory, \
          join it again), or a single board from a snapshot"
@@ -22,14 +22,14 @@ pub enum StoreError {
     /// Another process, or another part of this one, has the database open.
     #[error("store: {path} is open already: stop the other solder that uses it")]
     InUse { path: PathBuf },
-    /// The log holds a command that this build cannot read.
+    /// The Raft log holds a command that this version of Solder cannot decode.
     #[error("store: the log holds {0}")]
     Command(DecodeError),
     #[error("store: {what}: {error}")]
     Io { what: String, error: io::Error },
 }
 
-/// Why a read failed: because of the request, or because of this board.
+/// Why a read failed: the request was rejected, or this board's storage failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error(transparent)]

@@ -1,10 +1,13 @@
-//! Export: all readable data as of one applied entry, in slices. Snapshots are made of it.
+//! Exports all readable data as of one applied entry, in slices. Backup snapshots are built from an export.
 //!
-//! Data that is written meanwhile has later revisions and is skipped. The small tables are read at the beginning. Compacted
-//! records are skipped even if they are still in the database. So the result does not depend on the progress of removal, no
-//! tombstone is missing for an exported put, and equal states give equal exports on all boards.
+//! The small tables are read when the export starts. Records written after that have later revisions and are skipped.
+//! Compacted records are skipped too, even if they are still in the database. As a result:
 //!
-//! Keep `pinned` pinned while the export lasts, so that everything from there on stays readable.
+//! - The export does not depend on how far removal has progressed.
+//! - An exported put never lacks the tombstone that deletes it.
+//! - Boards with the same state produce the same export.
+//!
+//! Pin the revision `ExportCursor::pinned` for the duration of the export, so that its records stay readable.
 
 use super::{ReadError, RevRecord, SliceLimits, Store, Table, TransferTail, format, hash::readable};
 use crate::types::{KeyRev, Revision};
@@ -17,7 +20,7 @@ pub struct ExportCursor {
     next: KeyRev,
 }
 
-/// Some records, in ascending order.
+/// A batch of exported records, in ascending order of revision.
 #[derive(Debug)]
 pub struct ExportSlice {
     pub records: Vec<RevRecord>,
@@ -33,7 +36,7 @@ impl ExportCursor {
 }
 
 impl Store {
-    /// Begins an export. The tail holds everything except the records: members, leases and the state of the store as a whole.
+    /// Starts an export. The returned tail holds everything except the records: members, leases and the global state.
     pub fn export(&self) -> Result<(TransferTail, ExportCursor), ReadError> {
         self.check_ready()?;
         let tail = self.transfer_tail()?;
@@ -41,9 +44,9 @@ impl Store {
         Ok((tail, ExportCursor { revision, compacted, next: KeyRev::default() }))
     }
 
-    /// The next slice. It may have few records, or none, where much is compacted.
+    /// Reads the next slice. It may have few or no records if most of the scanned ones are compacted.
     ///
-    /// Errors: `Compacted` if the cursor was not pinned and removal has taken records that are still to come; `NotReady`.
+    /// Errors: `Compacted` if the revision was not pinned and records still to be exported were removed; `NotReady`.
     pub fn export_slice(
         &self,
         cursor: &mut ExportCursor,

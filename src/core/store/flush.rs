@@ -1,4 +1,4 @@
-//! Flush: writes the oldest sealed layer into the database, together with a slice of removal.
+//! Flushing: writes the oldest sealed layer to the database, and runs one slice of `removal`.
 //!
 //! ```text
 //!   start_flush --FlushJob--> run, on another thread --FlushReport or error--> finish_flush
@@ -6,11 +6,13 @@
 //!   transactions:  records ..  versions, by key ..  the last versions, all other tables, the state, removal
 //! ```
 //!
-//! - A large layer writes fewer bytes than many small ones, because changes that are near each other share a page. Several
-//!   transactions take less memory than one, and between them the card is free for the log.
-//! - A layer is written only once this board's own log has all its entries, so the database is never ahead of the log.
-//! - The layer stays readable until `finish_flush`: readers see its rows in the layer, in the database, or in both.
-//! - A job that failed has not changed the state, but may have left rows ahead of it (`ahead`). The next one does the same work again.
+//! - One large layer writes fewer bytes than many small layers, because nearby changes share a page.
+//! - A layer is written in several transactions. That needs less memory than a single transaction, and leaves the disk
+//!   free for the WAL between transactions.
+//! - A layer is only written once this board's WAL has all its entries, so the database is never ahead of the WAL.
+//! - The layer stays readable until `finish_flush`. Readers find its rows in the layer, in the database, or in both.
+//! - A failed job leaves the state unchanged, but may leave rows that are newer than the state (see `ahead`). The next
+//!   job repeats the work.
 
 use std::{iter::Peekable, sync::Arc};
 
@@ -24,18 +26,18 @@ use super::{
 };
 use crate::types::{Bug, Index, Revision};
 
-/// Removal may use one in this many pages of a flush that also writes a layer. Alone, it may use all.
+/// Removal may use `1 / REMOVAL_SHARE` of the page budget if the flush also writes a layer, and otherwise all of it.
 const REMOVAL_SHARE: u32 = 8;
 
-/// The work of one flush. Can be sent to the thread that waits for the disk.
+/// One flush. It can be sent to the flush thread.
 pub struct FlushJob {
-    /// What an earlier start has left in the database. It is removed first.
+    /// Rows left by a flush that was interrupted before the last restart. They are deleted first.
     ahead: Option<Ahead>,
     layer: Option<Arc<Layer>>,
     /// The state of the database after this flush.
     as_of: Box<AsOf>,
     plan: Option<Plan>,
-    /// About the most pages that one transaction changes.
+    /// The approximate limit on the pages that one transaction modifies.
     pages_max: u32,
 }
 
@@ -48,18 +50,18 @@ pub struct FlushReport {
 }
 
 impl FlushJob {
-    /// Tells whether the database will have only a part of the last command.
+    /// Returns whether the last command will be only partly in the database after this flush.
     pub fn ends_within_command(&self) -> bool {
         self.layer.is_some() && self.as_of.unfinished.is_some()
     }
 
-    /// `run_in_pieces` without a pause.
+    /// Like `run_in_pieces`, but does not pause between transactions.
     pub fn run(&self, backend: &dyn Backend) -> Result<FlushReport, StoreError> {
         self.run_in_pieces(backend, &mut || {})
     }
 
-    /// Runs synced transactions, and calls `between` after each but the last. After `Full` the job may be repeated; any other error
-    /// ends the process.
+    /// Runs the flush as a series of synced transactions, calling `between` between them. After `Full` the job may be
+    /// retried. Any other error is fatal.
     pub fn run_in_pieces(
         &self,
         backend: &dyn Backend,
@@ -86,7 +88,7 @@ impl FlushJob {
         let pieces = Pieces::new(layer, backend, self.pages_max)?;
         let mut rows = pieces.rows();
         loop {
-            // A transaction may run more than once, so each run begins with a copy.
+            // The closure may run more than once, so each run starts from a clone of the iterator.
             let (mut rest, mut progress) = (rows.clone(), None);
             backend.write(&mut |txn| {
                 rest = rows.clone();
@@ -114,14 +116,14 @@ impl FlushJob {
     }
 }
 
-/// The tables that may be ahead of the state.
+/// The tables whose rows are written before the state is updated.
 const AHEAD: [Table; 2] = [Table::Revs, Table::Keys];
 
-/// Cuts the rows of a layer into transactions.
+/// Splits the rows of a layer into transactions.
 struct Pieces<'a> {
     layer: &'a Layer,
     bytes_max: u64,
-    /// The bytes of pages that a row of `keys` writes, on average.
+    /// The average page bytes written per row of `keys`.
     key_weight_bytes: u64,
 }
 
@@ -133,15 +135,15 @@ impl<'a> Pieces<'a> {
         Ok(Pieces { layer, bytes_max: u64::from(pages_max) * page_bytes, key_weight_bytes })
     }
 
-    /// The rows of these tables, in the order in which they are written: first all records, then the versions of one key after the
-    /// other, each from the oldest to the newest.
+    /// The layer's rows of `revs` and `keys`, in write order: first all records, then the versions, grouped by key and
+    /// oldest first.
     fn rows(&self) -> Peekable<impl Iterator<Item = (Table, Change<'a>)> + Clone + use<'a>> {
         let records = self.layer.rows(Table::Revs).map(|row| (Table::Revs, row));
         let versions = self.layer.rows(Table::Keys).rev().map(|row| (Table::Keys, row));
         records.chain(versions).peekable()
     }
 
-    /// Writes the next rows: at least one if there is one, and more until they fill the transaction.
+    /// Writes rows until the transaction is full or no rows are left. Always writes at least one row if there is any.
     fn write_next(
         &self,
         txn: &mut dyn Transaction,
@@ -181,16 +183,16 @@ fn write_row(txn: &mut dyn Transaction, table: Table, (key, value): Change<'_>) 
 }
 
 impl Store {
-    /// Tells whether a flush is due: a layer is sealed, half of what may be pending is, or there is something to remove. The other
-    /// half is for the changes that come during the flush.
+    /// Returns whether a flush is due: a layer is sealed, half of the pending limit is used, or there are records to
+    /// remove. The other half of the limit is for changes that arrive during the flush.
     pub fn flush_due(&self) -> bool {
         let idle = self.job.is_none() && self.mark.is_none();
         let is_half_full = self.pending.bytes() >= self.options.pending_bytes_max / 2;
         idle && (!self.pending.sealed.is_empty() || is_half_full || self.plan(1).is_some())
     }
 
-    /// The next flush. `durable`: this board's log is synced up to here. `None`: there is nothing to do, or nothing that may be
-    /// done yet, or another job is running.
+    /// Creates the next flush job. `durable` is the last index synced to this board's WAL. Returns `None` if there is
+    /// nothing to do, nothing may be written yet, or another job is running.
     pub fn start_flush(&mut self, durable: Index) -> Option<FlushJob> {
         if !self.may_start_job() {
             return None;
@@ -216,8 +218,8 @@ impl Store {
         Some(FlushJob { ahead: self.hidden, layer, as_of: Box::new(as_of), plan, pages_max })
     }
 
-    /// Takes the job's result, and returns its error if there was one. After `Full` the next job does the same again; any other
-    /// error ends the process.
+    /// Records the job's result, and returns its error if it failed. After `Full` the next job repeats the work. Any
+    /// other error is fatal.
     pub fn finish_flush(&mut self, result: Result<FlushReport, StoreError>) -> Result<(), StoreError> {
         let job = self.job.take();
         assert!(matches!(job, Some(Job::Flush { .. })), "a flush ended during {job:?}: {result:?}");
@@ -231,17 +233,17 @@ impl Store {
         Ok(())
     }
 
-    /// Tells whether a job on the database may begin.
+    /// Returns whether a flush or defragmentation job may start.
     pub(super) fn may_start_job(&self) -> bool {
         self.job.is_none() && !self.broken && self.mark.is_none() && self.state.is_some()
     }
 
-    /// Tells whether everything that a compaction at `revision` made unreachable is gone from the database.
+    /// Returns whether everything that a compaction at `revision` made unreachable has been deleted from the database.
     pub fn is_removed(&self, revision: Revision) -> bool {
         revision.0 <= 0 || self.progress.has_passed(revision)
     }
 
-    /// Tells whether more flushes bring removal forward. They do not once it has ended, or has reached a pin.
+    /// Returns whether further flushes would advance removal. They would not if it has finished or has reached a pin.
     pub fn is_removing(&self) -> bool {
         let is_unflushed =
             self.flushed.as_ref().is_some_and(|flushed| flushed.state.compacted < self.compacted());

@@ -1,4 +1,4 @@
-//! The bytes of every row.
+//! The on-disk encoding of the rows in every table.
 //!
 //! ```text
 //! keys        | user key, memcomparable    | main, inverted | sub, inverted |  ->  postcard(Version) | older versions
@@ -14,13 +14,15 @@
 //! meta        name  ->  | crc32 | postcard |
 //! ```
 //!
-//! Numbers are big-endian, so that bytes have the order of the numbers, except the crc, which is little-endian. A lease id is
-//! signed: its top bit is inverted, for the same reason.
+//! Numbers are big-endian, so that byte order matches numeric order. Only the CRC is little-endian. A lease id is
+//! signed, so its top bit is inverted to preserve the order.
 //!
-//! Rows of `keys` are short, because a put changes a leaf of it and a branch page above, and there are fewer of these if they
-//! hold more rows. So its numbers are as short as possible: the number of bytes, then the bytes without leading zeros, all
-//! inverted. A user key is stored as it is, except for zeros: a run of them becomes 0x00 and a code, and so does the end of the
-//! key:
+//! Rows of `keys` are kept short. A put modifies a leaf of this table and the branch page above it, and shorter rows
+//! mean fewer such pages. Its numbers therefore have a variable length: a length byte, then the bytes without leading
+//! zeros, all inverted.
+//!
+//! A user key is stored unchanged, except for zero bytes. Each run of zeros becomes 0x00 and a code, and so does the
+//! end of the key:
 //!
 //! ```text
 //! 00 n         n = 0 .. 126: n zeros, and the key ends
@@ -28,17 +30,19 @@
 //! 00 (ff - n)  n = 1 .. 127: n zeros, and another byte follows
 //! ```
 //!
-//! This encoding keeps the order of keys although a revision follows them: where one key has a zero and another one ends or goes
-//! on, the codes have that order. No encoded key is the beginning of another. The worst key has a zero as every second byte, and
-//! becomes half as long again:
+//! This encoding preserves the order of keys even though a revision follows each key. The codes are chosen to sort
+//! correctly where one key has a zero and another key ends or continues. No encoded key is a prefix of another. In the
+//! worst case every second byte of a key is zero, and the key grows by half:
 //!
 //! ```text
 //! "ab" at 5.0:      61 62 00 00      fe fa   ff
 //! "a\0b" at 300.1:  61 00 fe 62 00 00   fd fe d3   fe fe
 //! ```
 //!
-//! Inverting the revision puts the newest version first, so the newest version at a place in history is one forward seek from
-//! there.
+//! Inverting the revision sorts the newest version first. One forward seek then finds the newest version at or before a
+//! given revision.
+//!
+//! Throughout the store, a key's *prefix* is the encoded user key, without the revision.
 
 use crc32fast::Hasher;
 use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
@@ -48,13 +52,13 @@ use crate::types::{Bytes, KeyRev, LeaseId, NodeId, Revision, limits};
 
 pub(super) const REV_BYTES: usize = 12;
 
-/// The most bytes of a revision in `keys`.
+/// The maximum length of an encoded revision in `keys`.
 const SHORT_REV_BYTES_MAX: usize = 1 + 8 + 1 + 4;
 
 /// The longest run of zeros that one code can express.
 const ZEROS_MAX: usize = 127;
 
-/// After every row of `keys`: no user key has this many bytes before its end.
+/// Sorts after every row of `keys`, because it is longer than any user key.
 pub(super) const END: [u8; limits::KEY_BYTES_MAX + 1] = [0xff; limits::KEY_BYTES_MAX + 1];
 
 /// One version of a key, without its value.
@@ -80,7 +84,7 @@ struct Body<'a> {
     value: Raw<'a>,
 }
 
-/// A slice that is written as one byte string. Serde alone would write it byte by byte.
+/// A slice that is serialized as one byte string. By default, serde would serialize it byte by byte.
 #[derive(Deserialize)]
 struct Raw<'a>(&'a [u8]);
 
@@ -109,7 +113,7 @@ pub(super) fn decode_rev(bytes: &[u8]) -> Result<KeyRev, StoreError> {
     Ok(KeyRev { main: Revision(i64::from_be_bytes(*main)), sub: u32::from_be_bytes(sub) })
 }
 
-/// The beginning of the rows of `key` in `keys`. All its rows start with these bytes, and no other row does.
+/// Encodes a user key. All rows of `key` in `keys` start with these bytes, and no other row does.
 pub(super) fn key_prefix(key: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(key.len() + 2 + SHORT_REV_BYTES_MAX);
     let mut rest = key;
@@ -134,7 +138,7 @@ fn push_zeros(bytes: &mut Vec<u8>, mut zeros: usize, last: bool) {
     bytes.extend([0, if last { zeros as u8 } else { 0xff - zeros as u8 }]);
 }
 
-/// The user key of a prefix.
+/// Decodes a prefix back into the user key.
 pub(super) fn decode_prefix(prefix: &[u8]) -> Result<Bytes, StoreError> {
     let mut key = Vec::with_capacity(prefix.len());
     let mut rest = prefix.iter();
@@ -165,12 +169,12 @@ fn prefix_len(row: &[u8]) -> Option<usize> {
     }
 }
 
-/// The row of one version. To seek from it finds the key's first row that is not newer than `rev`.
+/// The row key of one version. Seeking to it finds the key's first row that is not newer than `rev`.
 pub(super) fn version_key(key: &[u8], rev: KeyRev) -> Vec<u8> {
     with_rev(key_prefix(key), rev)
 }
 
-/// `version_key` for a prefix that is already encoded.
+/// Like `version_key`, but takes an already encoded prefix.
 pub(super) fn with_rev(mut prefix: Vec<u8>, rev: KeyRev) -> Vec<u8> {
     push_inverted(&mut prefix, &rev.main.0.to_be_bytes());
     push_inverted(&mut prefix, &rev.sub.to_be_bytes());
@@ -193,7 +197,7 @@ fn take_inverted<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     Some(number)
 }
 
-/// A place after all rows of the prefix, and before those of any later key.
+/// A position after all rows with this prefix, and before the rows of any later key.
 pub(super) fn behind(prefix: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(prefix.len() + 3);
     bytes.extend_from_slice(prefix);
@@ -201,10 +205,10 @@ pub(super) fn behind(prefix: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The last possible row of a key is that of revision 0.0: 0xff twice.
+/// Sorts after every encoded revision. The last possible one is revision 0.0, which is 0xff twice.
 pub(super) const BEHIND: [u8; 3] = [0xff; 3];
 
-/// The prefix and the revision of a row of `keys`.
+/// Splits a row key of `keys` into its prefix and its revision.
 pub(super) fn split_version_key(bytes: &[u8]) -> Result<(&[u8], KeyRev), StoreError> {
     let len = prefix_len(bytes).ok_or_else(|| bad_version_key(bytes))?;
     Ok((&bytes[..len], decode_version_rev(bytes, len)?))
@@ -236,7 +240,7 @@ pub(super) fn encode_record(rev: KeyRev, version: &Version, key: &[u8], value: &
     seal(&rev_key(rev), |bytes| encode(&body, bytes), bytes)
 }
 
-/// Errors: the bytes are not what was written for `rev`.
+/// Decodes a row of `revs`. Fails if the bytes are corrupt or belong to a revision other than `rev`.
 pub(super) fn decode_record(rev: KeyRev, bytes: &[u8]) -> Result<Record<'_>, StoreError> {
     let body = unseal(&rev_key(rev), bytes)
         .ok_or_else(|| corrupt(format!("the record of revision {rev}: its checksum is wrong")))?;
@@ -271,7 +275,7 @@ pub(super) fn decode_member_key(bytes: &[u8]) -> Result<NodeId, StoreError> {
     Ok(NodeId(u64::from_be_bytes(bytes)))
 }
 
-/// A row of a small table, without a checksum.
+/// Encodes a row of a small table, without a checksum.
 pub(super) fn encode_plain<T: Serialize>(value: &T) -> Vec<u8> {
     encode(value, Vec::with_capacity(32))
 }
@@ -280,7 +284,7 @@ pub(super) fn decode_plain<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Res
     postcard::from_bytes(bytes).map_err(|error| corrupt(format!("{what}: {error}")))
 }
 
-/// A row of `meta`.
+/// Encodes a row of `meta`, with a checksum.
 pub(super) fn encode_meta<T: Serialize>(name: &str, value: &T) -> Vec<u8> {
     seal(name.as_bytes(), |bytes| encode(value, bytes), Vec::new())
 }
@@ -352,7 +356,7 @@ mod tests {
         assert!(behind(prefixes.last().expect("many")) < END.to_vec());
     }
 
-    /// Keys with runs around the longest one that a code can express, once and twice, and with everything that can follow.
+    /// Keys whose runs of zeros are near multiples of `ZEROS_MAX`, followed by every kind of ending.
     fn keys_with_long_runs() -> Vec<Vec<u8>> {
         let runs = [1, 2, 125, 126, 127, 128, 129, 253, 254, 255, 256, 381, 382, 1022];
         let ends: [&[u8]; 4] = [b"", b"\x01", b"\xff", b"\x01\0"];

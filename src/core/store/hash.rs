@@ -1,12 +1,14 @@
-//! A hash of everything that is readable up to a revision. It is the same on every board with the same compacted revision,
-//! whatever its page size and the progress of removal: compacted records are skipped even if they are still in the database.
+//! Hashes all readable records up to a revision.
+//!
+//! Boards with the same compacted revision get the same hash, regardless of their page size and of how far removal has
+//! progressed. Compacted records are skipped even if they are still in the database.
 
 use crc32fast::Hasher;
 
 use super::{ReadError, SliceLimits, Store, StoreError, Table, format, view::View};
 use crate::types::{Error, KeyRev, Revision};
 
-/// The position of a hash.
+/// The progress of a hash computation.
 pub struct HashCursor {
     revision: Revision,
     compacted: Revision,
@@ -17,9 +19,9 @@ pub struct HashCursor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashAt {
     pub hash: u32,
-    /// Everything up to this revision counts.
+    /// The last revision included in the hash.
     pub revision: Revision,
-    /// The compacted revision when the hash began. Hashes with different ones cannot be compared.
+    /// The compacted revision when hashing started. Two hashes are only comparable if this is equal.
     pub compact_revision: Revision,
 }
 
@@ -31,7 +33,7 @@ impl HashCursor {
 }
 
 impl Store {
-    /// Begins a hash of everything up to a revision; 0 means the newest.
+    /// Starts hashing everything up to a revision. Revision 0 means the newest.
     pub fn hash_at(&self, revision: Revision) -> Result<HashCursor, Error> {
         self.check_ready()?;
         let compacted = self.compacted();
@@ -45,9 +47,9 @@ impl Store {
         Ok(HashCursor { revision, compacted, next: KeyRev::default(), hasher: Hasher::new() })
     }
 
-    /// Continues the hash. `None`: it is not finished.
+    /// Hashes the next slice of records. Returns `None` if more records remain.
     ///
-    /// Errors: `Compacted` if the cursor was not pinned and removal has taken records that are still to come.
+    /// Errors: `Compacted` if the revision was not pinned and records still to be hashed were removed.
     pub fn hash(&self, cursor: &mut HashCursor, limits: SliceLimits) -> Result<Option<HashAt>, ReadError> {
         self.check_removed(cursor.compacted)?;
         let snapshot = self.base()?;
@@ -76,7 +78,7 @@ impl HashCursor {
     }
 }
 
-/// Tells whether a read at the compacted revision or later can return this record.
+/// Returns whether a read at the compacted revision or later can return this record.
 pub(super) fn readable(
     view: &View<'_>,
     compacted: Revision,

@@ -1,21 +1,21 @@
-//! History: all changes from a revision on, in order. Watches read it.
+//! Reads the history for watches: all changes from a given revision on, in order.
 
 use super::{ReadError, RevRecord, SliceLimits, Store, StoreError, Table, format};
 use crate::types::{Error, KeyRange, KeyRev};
 
 pub struct HistorySlice {
     pub events: Vec<RevRecord>,
-    /// The beginning of the next slice: a change, or the revision that is to come.
+    /// Where the next slice starts: at an existing change, or at the next revision to be written.
     pub next: KeyRev,
     /// All changes so far have been read.
     pub done: bool,
 }
 
 impl Store {
-    /// The changes of a range of keys, from a place in history on. The changes of a revision may be split over two slices: then
-    /// `next` lies within the revision, and never at its end.
+    /// Reads the changes to a range of keys, starting at `from`. One revision's changes may be split across two slices.
+    /// In that case `next` points to the revision's first unread change, never past its last change.
     ///
-    /// Errors: `Compacted` if `from` is before the compacted revision. From that revision on, nothing is missing.
+    /// Errors: `Compacted` if `from` is before the compacted revision. History is complete from that revision on.
     pub fn history(
         &self,
         from: KeyRev,
@@ -29,9 +29,10 @@ impl Store {
         Ok(self.slice_of_history(from, range, limits)?)
     }
 
-    /// Like `history`, for a reader that has pinned the revision before `from`. It may have been compacted since.
+    /// Like `history`, but for a reader that has pinned the revision before `from`. It works even if that revision has
+    /// since been compacted.
     ///
-    /// Errors: `Compacted` if it was not pinned and has been removed.
+    /// Errors: `Compacted` if the revision was not pinned and has been removed.
     pub fn history_kept(
         &self,
         from: KeyRev,

@@ -1,53 +1,54 @@
-//! A cache of the newest rows, for those parts of the key space that ranges have read recently.
+//! A cache of the current rows in recently read key ranges.
 //!
 //! ```text
 //!   key space:   ...[a01 .. a33)[a33 .. b02)......[k00 .. k32)...
 //!   blocks:          32 rows     14 rows    unknown   32 rows
 //! ```
 //!
-//! A row of a range costs two lookups in the database, and there is uncompacted history between the keys. Boards often poll the
-//! same few prefixes, so the rows that were read are kept for a while.
+//! Each row of a range read costs two database lookups, and uncompacted history lies between the keys. Boards often
+//! poll the same few prefixes, so caching the rows pays off.
 //!
-//! - A block holds every existing key between its bounds, in the newest state. Blocks do not overlap.
-//! - A change of a key drops the block around it: blocks are never updated.
-//! - Only small rows are kept, and there is a limit for all of them together.
+//! - A block holds the current version of every existing key within its bounds. Blocks do not overlap.
+//! - Changing a key evicts the block that covers it. Blocks are never updated.
+//! - Only small rows are cached, and their total size is limited.
 //!
-//! Not here: older states, and anything that survives a restart.
+//! The cache holds no older revisions and does not survive a restart.
 
 use std::{cmp::Ordering, collections::BTreeMap, ops::Bound, sync::Arc};
 
 use super::{Record, Records, format};
 
-/// The rows of a block: one change forces this many to be read again.
+/// The maximum rows in a block. One change forces up to this many rows to be read again.
 const BLOCK_ROWS: usize = 32;
 
-/// Larger rows are not kept: their lookups cost little compared with their bytes.
+/// Larger rows are not cached, because looking them up costs little compared with copying them.
 const ROW_BYTES_MAX: u64 = 2 << 10;
 
-/// The size of all blocks together, allocated as ranges are read: about 10 000 rows of 150 bytes. A board's ranges of device
-/// state are far smaller.
+/// The limit on the total size of all blocks: about 10 000 rows of 150 bytes. A board's device state is far smaller.
+/// Memory is only allocated as ranges are read.
 const BYTES_MAX: usize = 2 << 20;
 
-/// The memory of a block besides its rows: its slot in the tree, half empty at worst, and four allocations.
+/// The memory overhead of a block: its slot in the tree (half empty at worst) and four allocations.
 const OVERHEAD_BYTES: usize = 240;
 
+/// The row cache.
 #[derive(Default)]
 pub(super) struct Hot {
-    /// The blocks by the place in `keys` where they begin.
+    /// The blocks, indexed by their start position in `keys`.
     blocks: BTreeMap<Box<[u8]>, Arc<Block>>,
     bytes: usize,
-    /// The next block to drop when space is needed. They are dropped in turn, around the key space.
+    /// The start of the last evicted block. Eviction moves through the key space like a clock hand.
     hand: Box<[u8]>,
 }
 
-/// Some adjacent rows.
+/// A run of adjacent cached rows.
 pub(super) struct Block {
     end: Box<[u8]>,
     rows: Records,
 }
 
 impl Block {
-    /// The end of the block: a place in `keys`. The block has all rows before it.
+    /// The block's exclusive end, as a position in `keys`.
     pub(super) fn end(&self) -> &[u8] {
         &self.end
     }
@@ -65,19 +66,19 @@ impl Block {
 }
 
 impl Hot {
-    /// The block that covers a place.
+    /// The block that covers a position in `keys`.
     pub(super) fn at(&self, place: &[u8]) -> Option<Arc<Block>> {
         let (_, block) = self.before(place)?;
         (place < block.end()).then(|| block.clone())
     }
 
-    /// The beginning of the next block after a place.
+    /// The start of the first block after a position.
     pub(super) fn next_start(&self, place: &[u8]) -> Option<&[u8]> {
         let bounds = (Bound::Excluded(place), Bound::Unbounded);
         self.blocks.range::<[u8], _>(bounds).next().map(|(start, _)| &**start)
     }
 
-    /// Drops the block around a changed key.
+    /// Evicts the block that covers a changed key.
     pub(super) fn changed(&mut self, prefix: &[u8]) {
         let Some((start, block)) = self.before(prefix) else { return };
         if prefix < block.end() {
@@ -117,7 +118,7 @@ impl Hot {
     }
 }
 
-/// Collects the rows that an ascending walk finds outside of blocks, and makes blocks of them.
+/// Builds cache blocks from the rows that an ascending walk finds outside the existing blocks.
 pub(super) struct Filling {
     start: Vec<u8>,
     rows: Records,
@@ -125,7 +126,7 @@ pub(super) struct Filling {
 }
 
 impl Filling {
-    /// Begins at a place that no block covers.
+    /// Starts at a position that no block covers.
     pub(super) fn from(start: &[u8]) -> Filling {
         Filling { start: start.to_vec(), rows: Records::default(), bytes: 0 }
     }
@@ -148,9 +149,9 @@ impl Filling {
         }
     }
 
-    /// The walk has reached `end`, and there are no more rows before it.
+    /// Finishes the current block. The walk has reached `end`, and there are no more rows before `end`.
     pub(super) fn end(&mut self, hot: &mut Hot, end: &[u8]) {
-        // An empty part is worth a block too, so that it is not searched again.
+        // Empty ranges are cached too, so that they are not searched again.
         if self.start.as_slice().cmp(end) == Ordering::Less {
             hot.keep(&self.start, end, std::mem::take(&mut self.rows));
         }

@@ -1,34 +1,35 @@
-//! Pending changes: everything that was applied since the last commit, in memory.
+//! The pending layers: in-memory changes that were applied but are not yet flushed to the database.
 //!
 //! ```text
 //!   apply -> active -seal-> sealed .. sealed -flush-> database
 //!            newest                   oldest
 //! ```
 //!
-//! - A layer ends with a state: that after its last entry, and the progress of a command that is not finished (`unfinished`).
-//! - A deleted row is a marker, so that it hides the rows in lower layers.
-//! - Rows of `keys` and `revs` are only ever added, and a new row is newer than all in lower layers.
+//! - A sealed layer carries the store's state after its last entry, and the progress of a partly applied command if
+//!   there is one (see `unfinished`).
+//! - A deleted row is stored as a marker, which hides that row in older layers.
+//! - Rows of `keys` and `revs` are only ever added. A new row is newer than all rows in older layers.
 
 use std::{collections::BTreeMap, collections::VecDeque, ops::Bound, sync::Arc};
 
 use super::{Table, state::AsOf, unfinished::Unfinished};
 
-/// The memory of one change besides its bytes: two allocations with their headers, and its slot in the tree, which is half empty
-/// at worst. A put makes two such changes, and one more if it has a lease: about 430 bytes for a key of 16 and a value of 128.
+/// The memory overhead of one row change: two allocations with their headers, and a slot in the tree (half empty at
+/// worst). A put changes two rows, or three with a lease: about 430 bytes for a 16-byte key and a 128-byte value.
 const CHANGE_OVERHEAD_BYTES: u64 = 112;
 
-/// Two rows with this distance in bytes are on different pages.
+/// Two rows that are at least this many bytes apart are assumed to be on different pages.
 pub(super) const FAR_APART: u64 = 2048;
 
-/// Pages are half full, at worst.
+/// The ratio of page bytes to row bytes. Pages are half full at worst.
 const FILL: u64 = 2;
 
-/// Changes and the pages that they touch.
+/// Estimates how many database pages a set of changes will touch.
 #[derive(Debug, Default)]
 struct Spread {
-    /// Each of these is on a page of its own if the table is large.
+    /// The number of changes far from any other. In a large table, each of them touches its own page.
     scattered: u64,
-    /// The size of changes that are near another one, including what is between them.
+    /// The size of the changes that are near another change, including the rows between them.
     near_bytes: u64,
     /// The size of all changes.
     bytes: u64,
@@ -49,10 +50,10 @@ impl Spread {
     }
 }
 
-/// The bytes that a row takes in its page besides its content.
+/// The per-row overhead in a database page.
 const ROW_OVERHEAD_BYTES: u64 = 16;
 
-/// A row of a layer. Without a value it is a marker.
+/// A row of a layer. A row without a value is a deletion marker.
 pub(super) type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 
 type Rows = BTreeMap<Box<[u8]>, Option<Box<[u8]>>>;
@@ -62,14 +63,15 @@ pub(super) struct Layer {
     tables: [Rows; Table::ALL.len()],
     bytes: u64,
     keys: Spread,
-    /// Of the small tables.
+    /// The changes to the small tables: all except `keys` and `revs`.
     others: Spread,
     /// The state after this layer. Set when the layer is sealed.
     as_of: Option<AsOf>,
 }
 
 impl Layer {
-    /// `apart_bytes`: the row's distance to one of its table that was changed before.
+    /// Sets a row, or marks it as deleted. `apart_bytes` is its distance from a previously changed row of the same
+    /// table, and is used to estimate the pages that a flush writes.
     pub(super) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, apart_bytes: u64) {
         let bytes = (key.len() + value.as_ref().map_or(0, Vec::len)) as u64;
         match table {
@@ -105,14 +107,14 @@ impl Layer {
         self.from(table, &[])
     }
 
-    /// About how many bytes of pages one change of `keys` writes, on average, if the table has `table_pages`.
+    /// Estimates the average page bytes written per change to `keys`, given that the table has `table_pages` pages.
     pub(super) fn key_weight_bytes(&self, page_bytes: u64, table_pages: u64) -> u64 {
         let rows = self.tables[Table::Keys as usize].len() as u64;
         let pages_max = table_pages + FILL * self.keys.bytes / page_bytes;
         self.keys.pages(page_bytes).min(pages_max) * page_bytes / rows.max(1)
     }
 
-    /// About how many pages the changes of the small tables touch.
+    /// Estimates how many pages the changes to the small tables touch.
     pub(super) fn small_pages(&self, page_bytes: u64) -> u64 {
         self.others.pages(page_bytes)
     }
@@ -126,13 +128,13 @@ impl Layer {
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     pub(super) active: Layer,
-    /// The oldest one is in front, and is flushed next.
+    /// The sealed layers, oldest first. The oldest is flushed next.
     pub(super) sealed: VecDeque<Arc<Layer>>,
     sealed_bytes: u64,
 }
 
 impl Pending {
-    /// The newest layer comes first.
+    /// Iterates over all layers, newest first.
     pub(super) fn layers(&self) -> impl Iterator<Item = &Layer> {
         std::iter::once(&self.active).chain(self.sealed.iter().rev().map(|layer| &**layer))
     }

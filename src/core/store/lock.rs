@@ -1,4 +1,4 @@
-//! A file that only one process can hold at a time.
+//! An exclusive file lock, which only one process can hold at a time.
 
 use std::{fs::File, io, ops::Deref};
 
@@ -7,12 +7,12 @@ use rustix::{
     io::Errno,
 };
 
-/// Holds its file (flock) until it is dropped.
+/// Holds an exclusive `flock` on a file until it is dropped.
 #[derive(Debug)]
 pub struct FileLock(File);
 
 impl FileLock {
-    /// Takes the lock. The inner `Err` returns the file: another process holds the lock.
+    /// Tries to take the lock. If another process holds it, the inner `Err` returns the file.
     pub fn take(file: File) -> io::Result<Result<FileLock, File>> {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Ok(FileLock(file))),
@@ -31,8 +31,8 @@ impl Deref for FileLock {
 }
 
 impl Drop for FileLock {
-    /// Unlocks explicitly. Closing is not enough: a child process that was forked a moment ago, and has not executed its program
-    /// yet, still has the file open, and with it the lock.
+    /// Unlocks explicitly. Closing is not enough: a child process that was forked a moment ago, and has not executed
+    /// its program yet, still has the file open, and with it the lock.
     fn drop(&mut self) {
         let _ = flock(&self.0, FlockOperation::Unlock);
     }

@@ -1,4 +1,5 @@
-//! The table `members`: a row for each member, in row 0 the cluster's settings, and in the last one its users and roles.
+//! Reads and updates the `members` table. It has one row per member. Row 0 holds the cluster's settings, and the last
+//! row holds the users and roles.
 
 use super::{
     Store, StoreError, Table,
@@ -10,7 +11,7 @@ use crate::types::{
     MembershipChange, NodeId, Outcome, RoleChange, USERS, check_users_size,
 };
 
-/// The row of the cluster itself.
+/// The id of the row with the cluster's settings.
 const CLUSTER: NodeId = NodeId(0);
 
 impl Apply<'_> {
@@ -96,7 +97,7 @@ impl Apply<'_> {
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
-    /// Refuses a client's write if users or roles have changed since it was allowed.
+    /// Rejects a client's write if users or roles have changed since it was authorized at auth revision `at`.
     pub(super) fn check_allowed(&mut self, at: u64) -> Result<(), Stop> {
         let gate = match self.learned.auth {
             Some(gate) => gate,
@@ -123,7 +124,7 @@ impl Apply<'_> {
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
-    /// Older builds did not write a row here; that counts as none.
+    /// Reads and decodes a row. Older versions did not store valid rows here, so an undecodable row counts as missing.
     fn row<T, E>(&self, id: NodeId, decode: fn(&[u8]) -> Result<T, E>) -> Result<Option<T>, StoreError> {
         let bytes = self.view().get(Table::Members, &format::member_key(id))?;
         Ok(bytes.and_then(|bytes| decode(bytes).ok()))

@@ -1,26 +1,30 @@
-//! The store: etcd's MVCC over pending layers in memory and a database.
+//! The key-value store: etcd's MVCC model, built from pending in-memory layers on top of a database.
 //!
 //! ```text
-//!   entry -> apply -> active layer -> sealed layers -> flush job -> database, synced transactions: first rows ahead of the state,
-//!                          \______________/                          with the last ones applied (index, term), a slice of removal
+//!   entry -> apply -> active layer -> sealed layers -> flush job -> database
+//!
 //!   range, history, hash <- view: newest layer first, then the database
 //! ```
 //!
-//! Every write makes a revision. A change of a key is a record at (revision, place in it), and stays readable there until it is
-//! compacted. `revs` holds the records in order, and `keys` finds them by key.
+//! Every write creates a revision. Each change to a key is a record, identified by its position in history: a revision
+//! and a sub-revision (`KeyRev`). A record stays readable until it is compacted. The table `revs` holds the records in
+//! order, and the table `keys` indexes them by key.
 //!
-//! - Applying waits for no sync: the log has the pending entries, and keeps them until the database has them.
-//! - The database holds the state as of one applied entry. Beyond it there may be rows that no read returns, left by a flush that
-//!   did not end (`ahead`).
-//! - The same entries lead to the same state on every board, whenever it flushes, removes, pauses or restarts.
-//! - The pending data is limited, however much one entry changes: a large entry is applied in parts, and readers see its changes
-//!   only after the last one (`unfinished`).
-//! - No large answer is built as a whole: it is read in slices, at one place in history.
+//! - Applying an entry never waits for a sync. The WAL keeps the pending entries until the database has them.
+//! - A flush is a series of synced transactions. The last one stores the applied index and term, and deletes some
+//!   compacted records (see `removal`).
+//! - The database holds the state as of one applied entry. An interrupted flush may leave newer rows, which reads never
+//!   return (see `ahead`).
+//! - The same entries produce the same state on every board, no matter when a board flushes, removes compacted records,
+//!   pauses or restarts.
+//! - Pending data is bounded, however much one entry changes. A large entry is applied in parts, and readers only see
+//!   its changes after the last part (see `unfinished`).
+//! - Large responses are never built in full. They are read in bounded slices, all at the same position in history.
 //!
-//! A board that is too far behind for the log gets the store's content from another one: `transfer` is the sender's side,
-//! `receive` the receiver's.
+//! A board that is too far behind to catch up from the Raft log copies the store from another board. `transfer`
+//! implements the sender and `receive` the receiver.
 //!
-//! Not here: threads, clocks, randomness, the log, and access control.
+//! Threads, clocks, randomness, the WAL and access control are outside this module.
 
 mod ahead;
 mod apply;
@@ -96,11 +100,12 @@ use crate::types::{
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The most pending bytes. Beyond it `pending_full` stops further entries, and an entry that changes many keys pauses. A
-    /// single larger put is accepted when nothing else is pending.
+    /// The limit on pending bytes. At the limit, `pending_full` blocks further entries, and an entry that changes many
+    /// keys pauses. A single larger put is accepted when nothing else is pending.
     pub pending_bytes_max: u64,
-    /// About the most pages that one transaction of a flush may change, unless a single entry needs more. LMDB never returns the
-    /// memory of its largest transaction, and a sync of the log waits for the writes that a flush has queued.
+    /// The approximate limit on the pages that one flush transaction modifies, unless a single entry needs more. There
+    /// are two reasons for it: LMDB never frees the memory of its largest transaction, and a WAL sync has to wait for
+    /// the writes that a flush has queued.
     pub flush_pages_max: u32,
     pub bugs: Bugs,
 }
@@ -111,7 +116,7 @@ impl Default for Options {
     }
 }
 
-/// The kinds of work that another thread does on the database. There is one at a time.
+/// A background job on the database. Only one job runs at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Job {
     Flush { removes: bool },
@@ -125,13 +130,13 @@ pub struct Store {
     pending: Pending,
     /// The state after the last applied entry. `None`: never initialised.
     state: Option<State>,
-    /// The progress of the next entry, on top of that state.
+    /// The progress of the next entry, if it is partly applied on top of `state`.
     unfinished: Option<Unfinished>,
-    /// A cache about the newest rows. It is valid for that state, if no entry is unfinished.
+    /// Caches of the current rows. They match `state` unless an entry is partly applied.
     learned: RefCell<Learned>,
     /// The state of the database after the last flush.
     flushed: Option<AsOf>,
-    /// Rows of the database that do not count, until the next flush has removed them.
+    /// Rows left by an interrupted flush. Reads ignore them, and the next flush deletes them.
     hidden: Option<Ahead>,
     progress: Progress,
     /// Reads at revisions below this may miss records that were removed, or are being removed.
@@ -142,12 +147,13 @@ pub struct Store {
     /// The size of the database after the last job.
     usage: Usage,
     mark: Option<ReceiveMark>,
-    /// An entry could not be applied, so the pending data holds half of it.
+    /// Applying an entry failed, so the pending data may hold part of it.
     broken: bool,
 }
 
 impl Store {
-    /// Errors: the database has another format, page size or word size, or is damaged; I/O.
+    /// Opens the store. Fails on an I/O error, on corruption, or if the database has an incompatible format, page size
+    /// or word size.
     pub fn open(backend: Arc<dyn Backend>, options: Options) -> Result<Store, StoreError> {
         let usage = backend.usage()?;
         let mut store = Store {
@@ -188,17 +194,17 @@ impl Store {
         Ok(())
     }
 
-    /// Tells whether `init` was ever called on this database.
+    /// Returns whether `init` was ever called on this database.
     pub fn is_initialised(&self) -> bool {
         self.state.is_some()
     }
 
-    /// Makes a fresh database the store of a cluster. A board that joins begins with a blank membership.
+    /// Initialises a fresh database for a cluster. A joining board starts with an empty membership.
     pub fn init(&mut self, cluster: ClusterId, membership: Membership) -> Result<(), StoreError> {
         self.init_with(cluster, membership, &[])
     }
 
-    /// Like `init`, with the rows of the members. They must be the same on all boards that form the cluster.
+    /// Like `init`, but also stores the members' rows. All boards that form the cluster must pass the same rows.
     pub fn init_with(
         &mut self,
         cluster: ClusterId,
@@ -235,7 +241,7 @@ impl Store {
         self.state().applied
     }
 
-    /// The last entry in the database. A restart continues after it, so the log may drop it and all earlier ones.
+    /// The last entry in the database. A restart resumes after it, so the WAL may drop it and all earlier entries.
     pub fn flushed(&self) -> EntryId {
         self.flushed_as_of().state.applied
     }
@@ -244,7 +250,7 @@ impl Store {
         self.state().revision
     }
 
-    /// -1: never compacted.
+    /// The compacted revision, or -1 if the store was never compacted.
     pub fn compacted(&self) -> Revision {
         self.state().compacted
     }
@@ -266,12 +272,12 @@ impl Store {
         self.state().alarms.iter().copied()
     }
 
-    /// Tells whether there are changes that are not in the database.
+    /// Returns whether any changes are not yet in the database.
     pub fn has_pending(&self) -> bool {
         self.applied() != self.flushed() || self.pending.bytes() > 0
     }
 
-    /// Tells whether the pending limit is reached. Then apply nothing more until a flush has finished.
+    /// Returns whether the pending limit is reached. If so, apply no more entries until a flush has finished.
     pub fn pending_full(&self) -> bool {
         self.pending.bytes() >= self.options.pending_bytes_max
     }
@@ -280,12 +286,13 @@ impl Store {
         self.pending.bytes()
     }
 
-    /// Reserves space for the pending data. `Full`: propose the alarm before anything else is acknowledged.
+    /// Reserves disk space for the pending data. On `Full`, the caller must propose the `NoSpace` alarm before it
+    /// acknowledges anything else.
     pub fn secure_room(&self) -> Result<(), StoreError> {
         self.backend.secure()
     }
 
-    /// The same for a transaction of about this size. Unused pages are sufficient.
+    /// Like `secure_room`, but also succeeds if the file has at least `bytes` of unused pages for a transaction.
     pub fn secure_room_for(&self, bytes: u64) -> Result<(), StoreError> {
         match self.backend.secure() {
             Err(full @ StoreError::Full { .. }) => {
@@ -301,8 +308,8 @@ impl Store {
         self.usage
     }
 
-    /// The size that counts against a quota: the pages in use, and the pending changes, which will need about as much space there
-    /// as they use in memory now.
+    /// The size that counts against the quota: the pages in use plus the pending changes. Pending changes will need
+    /// about as much space on disk as they use in memory.
     pub fn in_use_bytes(&self) -> u64 {
         self.usage.used_bytes + self.pending.bytes()
     }
@@ -342,7 +349,7 @@ impl Store {
         Ok(leases)
     }
 
-    /// Some of the keys that a lease holds, in order: at most `rows` of those after `after`.
+    /// Returns up to `rows` of the lease's keys, in order, starting after the key `after`.
     pub fn lease_keys(
         &self,
         id: LeaseId,
@@ -354,10 +361,10 @@ impl Store {
         Ok(keys.into_iter().map(Bytes::from).collect())
     }
 
-    /// Tells whether the lease holds keys, and only private ones, which clients cannot see.
+    /// Returns whether the lease has at least one key and all its keys are private (hidden from clients).
     pub fn is_private_lease(&self, id: LeaseId) -> Result<bool, StoreError> {
         const KEYS: usize = 256;
-        // If it belongs to a client, its first key usually shows that.
+        // For a client's lease, the first key usually settles the question.
         let mut keys = self.lease_keys(id, None, 1)?;
         while keys.iter().all(|key| is_private(key))
             && let Some(last) = keys.last()

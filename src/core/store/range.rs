@@ -1,11 +1,11 @@
-//! Ranges: etcd's, read in slices.
+//! etcd's range reads, executed in bounded slices.
 //!
-//! A range is read at one place in history, so writes and compactions meanwhile do not matter. (A slow reader pins its revision,
-//! or gets `Compacted` once removal reaches it.) The cursor holds the position, and there are never more rows in memory than one
-//! slice has.
+//! A range is read at a fixed position in history, so concurrent writes and compactions do not affect it. A slow reader
+//! must pin its revision, or it gets `Compacted` once removal reaches that revision. A cursor tracks the progress, and
+//! at most one slice of rows is in memory.
 //!
-//! A single key is one lookup. In the order of keys, up or down, a range is one walk: it collects rows until the limit is
-//! reached, and then only counts. Any other order is in `sorted`.
+//! A single key needs one lookup. A range in ascending or descending key order needs one walk, which collects rows up
+//! to the limit and then only counts keys. Other sort orders are implemented in `sorted`.
 
 use std::cell::RefMut;
 
@@ -20,22 +20,22 @@ use super::{
 };
 use crate::types::{Error, KeyRange, KeyRev, RangeAt, RangeEnd, RangeRequest, Seen, SortOrder, SortTarget};
 
-/// Limits of one slice. It always has at least one row, however large.
+/// The size limits of one slice. A slice always makes progress by at least one row, however large that row is.
 #[derive(Clone, Copy, Debug)]
 pub struct SliceLimits {
-    /// The most keys, or records, to look at.
+    /// The maximum number of keys or records to examine.
     pub rows: u32,
-    /// The most bytes to answer, or to hold for a later answer.
+    /// The maximum bytes to return, or to buffer for a later slice.
     pub bytes: u64,
 }
 
-/// The position of a range.
+/// The progress of a range read.
 #[derive(Clone)]
 pub struct RangeCursor {
     range: RangeAt,
     totals: RangeDone,
     order: Order,
-    /// The second part of the range, read after the first.
+    /// The second part of a range that the private keys split in two. It is read after the first part.
     second: Option<KeyRange>,
 }
 
@@ -58,7 +58,7 @@ pub struct RangeSlice {
 /// Totals of a range, known once it was read to its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RangeDone {
-    /// The keys in the range, without regard to limit and filters.
+    /// The number of keys in the range, ignoring the limit and filters.
     pub count: u64,
     /// The range has more rows than the limit.
     pub more: bool,
@@ -69,7 +69,7 @@ impl RangeCursor {
         RangeCursor::of_parts(range, None)
     }
 
-    /// A range for a client, which leaves out the private keys as if they did not exist.
+    /// Creates a cursor for a client's read. It skips the private keys as if they did not exist.
     ///
     /// Errors: `PrivateKeys` if the range has only private keys.
     pub fn of_client(mut range: RangeAt) -> Result<RangeCursor, Error> {
@@ -98,7 +98,7 @@ impl RangeCursor {
             (_, SortTarget::Key) if request.range.end() == RangeEnd::Single => Order::Single,
             (SortOrder::None | SortOrder::Ascend, SortTarget::Key) => Order::Ascending(bounds(), 0),
             (SortOrder::Descend, SortTarget::Key) => Order::Descending(bounds(), 0),
-            // Each of its passes covers both parts.
+            // Each sorting pass covers both parts of the range.
             _ => {
                 let order = Order::Sorted(Box::new(Sorted::new(request, second)));
                 return RangeCursor { range, totals: RangeDone::default(), order, second: None };
@@ -107,7 +107,7 @@ impl RangeCursor {
         RangeCursor { range, totals: RangeDone::default(), order, second }
     }
 
-    /// The place in history that is read. Pin its revision.
+    /// The position in history that this cursor reads. The caller should pin its revision.
     pub fn at(&self) -> KeyRev {
         self.range.at
     }
@@ -128,7 +128,7 @@ impl Order {
 }
 
 impl RangeRequest {
-    /// The most rows to return, if there is a limit.
+    /// The maximum number of rows to return, if the request has a limit.
     pub(super) fn rows_max(&self) -> Option<u64> {
         u64::try_from(self.limit).ok().filter(|&limit| limit > 0)
     }
@@ -153,7 +153,8 @@ impl RangeRequest {
 }
 
 impl Store {
-    /// Decides at which place in history a request is read. A revision of 0 or less means now.
+    /// Validates a request and resolves the position in history that it reads. A revision of 0 or less means the
+    /// current revision.
     pub fn range_at(&self, request: &RangeRequest) -> Result<RangeAt, Error> {
         self.check_ready()?;
         check_range(request)?;
@@ -188,7 +189,7 @@ impl Store {
         Ok(RangeSlice { rows: slice.rows, end })
     }
 
-    /// The version of a key at a place in history, unless it is deleted there.
+    /// Returns the version of a key at position `at`, or `None` if the key does not exist there.
     pub fn get(&self, key: &[u8], at: KeyRev) -> Result<Option<RevRecord>, ReadError> {
         if at.main < self.compacted() {
             return Err(Error::Compacted(self.compacted()).into());
@@ -196,9 +197,10 @@ impl Store {
         self.get_kept(key, at)
     }
 
-    /// Like `get`, for a reader that has pinned the revision. It may have been compacted since.
+    /// Like `get`, but for a reader that has pinned the revision. It works even if the revision has since been
+    /// compacted.
     ///
-    /// Errors: `Compacted` if it was not pinned and has been removed.
+    /// Errors: `Compacted` if the revision was not pinned and has been removed.
     pub fn get_kept(&self, key: &[u8], at: KeyRev) -> Result<Option<RevRecord>, ReadError> {
         self.check_removed(at.main)?;
         let snapshot = self.base()?;
@@ -207,19 +209,20 @@ impl Store {
         Ok(found.map(|found| view.record_of(&found)).transpose()?.map(RevRecord::from))
     }
 
-    /// The record at exactly this place in history, which may be a tombstone. `None` if it was compacted away.
+    /// Returns the record at exactly `rev`, which may be a tombstone. Returns `None` if it was compacted away.
     pub fn record(&self, rev: KeyRev) -> Result<Option<RevRecord>, ReadError> {
         self.check_ready()?;
         Ok(self.view(&*self.base()?).record(rev)?.map(RevRecord::from))
     }
 }
 
-/// The part of the key space that a counting walk can learn: from `from` to the next boundary, or to one that it sets.
+/// The part of the key space whose key count a walk can add to the `Tally`. It extends from `from` to the next
+/// boundary, or to a new boundary that the walk sets.
 struct Stretch {
     from: Vec<u8>,
     /// The next boundary.
     end: Vec<u8>,
-    /// `from` is a boundary, so the count up to the next one can be kept.
+    /// `from` is a boundary, so the count up to the next boundary can be cached.
     is_whole: bool,
     /// A boundary is set after this many keys.
     keys_max: u32,
@@ -233,7 +236,7 @@ impl Stretch {
         Stretch { is_whole: tally.is_boundary(&from), from, end, keys_max }
     }
 
-    /// The end of the stretch, if it is not after this key.
+    /// Returns the end of the stretch if the walk has reached it at key `prefix`, having counted `count` keys.
     fn stop(&self, prefix: &[u8], count: u32) -> Option<Vec<u8>> {
         match prefix {
             _ if prefix >= &self.end[..] => Some(self.end.clone()),
@@ -247,25 +250,25 @@ impl Stretch {
         if is_split {
             tally.split(stop);
         }
-        // Setting the boundary may have dropped all boundaries to make space.
+        // `split` may have cleared all boundaries to stay within its memory limit.
         if self.is_whole && (is_split || stop == &self.end[..]) && tally.is_boundary(&self.from) {
             tally.learn(&self.from, count);
         }
     }
 }
 
-/// A slice that is being made.
+/// The state for reading one slice of a range.
 pub(super) struct Slice<'a> {
     pub(super) view: View<'a>,
     pub(super) request: &'a RangeRequest,
     pub(super) at: KeyRev,
     pub(super) limits: SliceLimits,
     pub(super) totals: &'a mut RangeDone,
-    /// Set if the newest state is read.
+    /// The caches. They are only used for reads of the current revision.
     learned: Option<RefMut<'a, Learned>>,
     pub(super) rows: Records,
     pub(super) bytes: u64,
-    /// The number of keys so far.
+    /// The number of keys examined so far.
     looked: u32,
 }
 
@@ -283,7 +286,7 @@ impl Slice<'_> {
         }
     }
 
-    /// Returns true if the range has ended, like all these functions.
+    /// Reads a single key. Like the other methods that `go_on` calls, it returns true when the range is finished.
     fn single(&mut self) -> Result<bool, StoreError> {
         let prefix = format::key_prefix(&self.request.range.key);
         let prefix_len = prefix.len();
@@ -296,7 +299,7 @@ impl Slice<'_> {
     }
 
     fn ascending(&mut self, bounds: &mut Bounds, given: &mut u64) -> Result<bool, StoreError> {
-        // Only the beginning of a range is worth keeping: a client that reads on reads everything, and only once.
+        // Only the start of a range is worth caching. A client that reads further reads everything, and only once.
         let keeps = *given == 0 && !self.request.keys_only && !self.request.has_filters();
         while !self.totals.more {
             if bounds.from() >= bounds.until() {
@@ -313,7 +316,7 @@ impl Slice<'_> {
         self.count(bounds)
     }
 
-    /// Takes rows up to the end of a block, or until the limit or the slice is reached.
+    /// Takes rows from a cached block until the block ends, the request's limit is reached, or the slice is full.
     fn take_block(&mut self, block: &Block, bounds: &mut Bounds, given: &mut u64) {
         let mut end = block.end().min(bounds.until()).to_vec();
         for row in block.between(bounds.from(), bounds.until()) {
@@ -331,7 +334,7 @@ impl Slice<'_> {
         bounds.at_boundary(&end);
     }
 
-    /// Takes rows up to the next block, or until the limit or the slice is reached.
+    /// Reads uncached rows until the next cached block starts, the request's limit is reached, or the slice is full.
     fn take_stretch(&mut self, bounds: &mut Bounds, given: &mut u64, keeps: bool) -> Result<(), StoreError> {
         let start = bounds.from().to_vec();
         let block = self.learned.as_ref().and_then(|learned| learned.hot.next_start(&start));
@@ -370,7 +373,7 @@ impl Slice<'_> {
         self.looked < self.limits.rows.max(1) && self.bytes < self.limits.bytes.max(1)
     }
 
-    /// From here on, keys are only counted.
+    /// Counts the remaining keys without returning them.
     fn count(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
         while bounds.from() < bounds.until() {
             if let Some((end, count)) = self.counted(bounds) {
@@ -383,8 +386,8 @@ impl Slice<'_> {
         Ok(true)
     }
 
-    /// The known number of keys from here on, and where they end. It covers whole stretches, or the part of one that has cached
-    /// rows.
+    /// Counts keys from the start of `bounds` using only the caches. Returns the end position and the count. The result
+    /// covers either whole stretches, or the part of one stretch whose rows are cached.
     fn counted(&self, bounds: &Bounds) -> Option<(Vec<u8>, u64)> {
         let Learned { tally, hot, .. } = self.learned.as_deref()?;
         let (from, until) = (bounds.from(), bounds.until());
@@ -399,7 +402,7 @@ impl Slice<'_> {
         Some((end.to_vec(), block.between(from, end).count() as u64))
     }
 
-    /// Counts up to the next boundary, or sets one. Returns false if the slice is full.
+    /// Counts keys up to the next boundary, or sets a new boundary. Returns false if the slice is full.
     fn walk_a_stretch(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
         let stretch = self.learned.as_deref().map(|learned| Stretch::at(&learned.tally, bounds));
         let mut walk = Walk::new(self.view, bounds, self.at)?;
@@ -440,7 +443,7 @@ impl Slice<'_> {
         if self.admits(found, given) { self.answer(prefix, found) } else { Ok(()) }
     }
 
-    /// Counts one more key. Returns whether it belongs to the answer.
+    /// Counts one more key, and returns whether it belongs in the response.
     fn admits(&mut self, found: &Found, given: &mut u64) -> bool {
         self.totals.count += 1;
         if self.totals.more || !self.request.lets_through(found) {

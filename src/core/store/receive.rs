@@ -1,14 +1,18 @@
-//! The receiver's side of catching up. `transfer` describes the whole process.
+//! The receiving side of a store transfer. The `transfer` module describes the protocol.
 //!
-//! Between `receive_begin` and `receive_finish` there is a mark in the database: this store is between two states, serves no
-//! reads and applies no entries. Every step is one synced transaction together with the mark. So a crash at any time leaves a
-//! store that can go on from its cursor, with this sender or another.
+//! Between `receive_begin` and `receive_finish`, the database holds a `ReceiveMark`. The store is then incomplete, so
+//! it serves no reads and applies no entries. Each step is one synced transaction that also updates the mark. After a
+//! crash, the store can resume from its cursor, with the same sender or a different one.
 //!
-//! When can the existing content be kept and extended? Let c be the cursor: everything up to c is here. A tombstone that the
-//! sender has removed is missing from what it sends. If it was at or before c, that does no harm: the receiver's own records up
-//! to c are complete. If it was after c, a put before c that it hid would reappear, unless the content up to c comes from boards
-//! that had removed everything up to that tombstone, including the puts. Hence the sender's `reach` must not be after c, or not
-//! after the lowest `done` of the boards that the content comes from.
+//! The receiver keeps and extends its existing records if that is safe. It has everything up to its cursor, c. The
+//! danger is a tombstone that the sender has already removed and therefore does not send:
+//!
+//! - A tombstone at or before c does no harm, because the receiver's own records up to c are complete.
+//! - A missing tombstone after c would bring a deleted put from before c back to life. The exception is when the
+//!   records up to c came from boards that had already removed everything up to that tombstone, including the put.
+//!
+//! So the sender's `reach` must be either at or before c, or at or before the lowest `done` of the boards that the
+//! records came from. Otherwise the receiver starts from scratch.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,15 +25,15 @@ use super::{
 };
 use crate::types::{EntryId, KeyRev, LeaseId};
 
-/// The mark in the database while the store catches up.
+/// The progress of an incoming transfer. It is stored in the database while the store catches up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiveMark {
     /// Everything up to here is stored.
     pub cursor: KeyRev,
-    /// The lowest `done` and the highest `reach`, of this store's own content and of everything that was received.
+    /// The lowest `done` and the highest `reach` across this store's own records and everything received.
     pub base: TransferBase,
-    /// The last entry that this store, or any sender, had applied. It is committed, and a leader that does not know that yet must
-    /// be told: it may be waiting for this very board's acknowledgement.
+    /// The last entry applied by this store or by any sender. It is committed. A leader that does not know this yet
+    /// must be told, because it may be waiting for this board's acknowledgement.
     pub committed: EntryId,
 }
 
@@ -42,7 +46,7 @@ pub enum ReceiveEnd {
     SenderBehind,
     /// Records before the tail are missing. Ask for slices from the cursor on.
     SliceMissing,
-    /// No store sends such a tail. Nothing of it was used.
+    /// The tail is invalid and was ignored.
     Unsound,
 }
 
@@ -52,9 +56,11 @@ impl Store {
         self.mark
     }
 
-    /// Begins or continues a transfer from a sender with this base. Returns the cursor from which it must send. That is the
-    /// beginning if the existing content cannot be extended; if an entry is half applied here, it is within that entry's
-    /// revision. Pending changes are dropped, since the log has them. No job of the flush thread may be running.
+    /// Starts or resumes a transfer from a sender with the given base, and returns the cursor to send from.
+    ///
+    /// The cursor is the start of history if the existing records cannot be extended. If an entry is partly applied
+    /// here, the cursor lies within that entry's revision. Pending changes are dropped, since the WAL has them. No
+    /// flush or defragmentation job may be running.
     pub fn receive_begin(&mut self, sender: TransferBase) -> Result<KeyRev, StoreError> {
         assert_eq!(self.job, None, "a transfer began during a job");
         self.remove_ahead()?;
@@ -88,9 +94,9 @@ impl Store {
         Ok(mark.cursor)
     }
 
-    /// Stores a slice, and returns the cursor for the next one. Records that exist already are skipped. So is a whole slice that
-    /// begins after the cursor (an earlier one was lost), or that no store sends. Slices of a finished transfer must not be
-    /// passed here.
+    /// Stores a slice, and returns the cursor for the next slice. Records that already exist are skipped. The whole
+    /// slice is ignored if it is invalid, or if it starts after the cursor because an earlier slice was lost. Do not
+    /// call this after the transfer has finished.
     pub fn receive_slice(&mut self, slice: &TransferSlice) -> Result<KeyRev, StoreError> {
         let before = self.mark.unwrap_or_else(|| panic!("a slice up to {} without a beginning", slice.next));
         if slice.after > before.cursor || !slice.is_sound() {
@@ -111,7 +117,7 @@ impl Store {
         Ok(mark.cursor)
     }
 
-    /// Stores the rest. Then the store is complete, as of the tail's entry.
+    /// Stores the tail. On success the store is complete, as of the tail's entry.
     pub fn receive_finish(&mut self, tail: &TransferTail) -> Result<ReceiveEnd, StoreError> {
         let mark = self.mark.unwrap_or_else(|| panic!("a tail at {} without a beginning", tail.at));
         if !tail.is_sound() {
@@ -135,11 +141,12 @@ impl Store {
         Ok(ReceiveEnd::Done)
     }
 
-    /// Tells whether this store has anything that the sender has yet to apply: entries, records, or a compaction that removed
-    /// some.
+    /// Returns whether this store has anything that the sender has not applied yet: entries, records, or a compaction
+    /// that removed records.
     fn is_ahead_of(&self, tail: &TransferTail, mark: &ReceiveMark) -> bool {
         let reach = mark.base.reach;
-        // A store that does not know its cluster yet accepts the tail, even if the sender has not applied anything either.
+        // A store that does not know its cluster yet accepts the tail, even if the sender has not applied anything
+        // either.
         let is_news = tail.at.index > self.flushed().index || self.membership().is_blank();
         !is_news
             || tail.revision < mark.cursor.main
@@ -151,7 +158,7 @@ fn further(a: EntryId, b: EntryId) -> EntryId {
     if a.index < b.index { b } else { a }
 }
 
-/// Adds a record to all tables. Records arrive in order, so the existing ones of its key are older.
+/// Adds a record to all tables. Records arrive in order, so any existing records of the same key are older.
 fn keep(txn: &mut dyn Transaction, record: &RevRecord) -> Result<(), StoreError> {
     let RevRecord { rev, key, value, .. } = record;
     let version = Version {

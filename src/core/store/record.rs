@@ -1,4 +1,4 @@
-//! Records that are read from the store.
+//! The record types that reads of the store return.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ pub struct Record<'a> {
 }
 
 impl RevRecord {
-    /// The size that counts against limits in bytes.
+    /// The size that counts against byte limits.
     pub fn weight_bytes(&self) -> u64 {
         self.as_record().weight_bytes()
     }
@@ -42,7 +42,7 @@ impl RevRecord {
 }
 
 impl Record<'_> {
-    /// The same as for a `RevRecord`.
+    /// The size that counts against byte limits: key, value and a fixed overhead.
     pub fn weight_bytes(&self) -> u64 {
         const OVERHEAD_BYTES: u64 = 96;
         OVERHEAD_BYTES + (self.key.len() + self.value.len()) as u64
@@ -56,7 +56,8 @@ impl From<Record<'_>> for RevRecord {
     }
 }
 
-/// A list of records. It needs only two allocations, whatever its length, because another thread frees it.
+/// A list of records, packed into two allocations regardless of its length. This matters because a different thread
+/// frees it.
 #[derive(Clone, Debug, Default)]
 pub struct Records {
     heads: Vec<Head>,
@@ -95,7 +96,7 @@ impl Records {
         })
     }
 
-    /// Frees the reserved space that was not needed.
+    /// Frees unused capacity.
     pub(super) fn shrink_to_fit(&mut self) {
         self.heads.shrink_to_fit();
         self.bytes.shrink_to_fit();
@@ -105,7 +106,7 @@ impl Records {
         self.heads.capacity() * size_of::<Head>() + self.bytes.capacity()
     }
 
-    /// `more`: the number of further records that are expected, and likely to have the same size.
+    /// Appends a record. `more` is a capacity hint: the number of further records of similar size to expect.
     pub(super) fn push(&mut self, record: &Record<'_>, more: usize) {
         let Record { rev, key, value, create, version, lease, tombstone } = *record;
         let (key_len, value_len) = (key.len() as u32, value.len() as u32);
@@ -122,6 +123,6 @@ impl Records {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     pub ttl_s: i64,
-    /// The remaining time at the last checkpoint. `None`: there was none.
+    /// The remaining time at the last checkpoint, or `None` if there was no checkpoint.
     pub remaining_s: Option<i64>,
 }

@@ -1,11 +1,11 @@
-//! Makes the store of a lost cluster that of a new one.
+//! Disaster recovery: turns the store of a lost cluster into the store of a new single-member cluster.
 
 use super::{Store, StoreError, Table, format, state};
 use crate::types::{ClusterId, Membership, NodeId};
 
 impl Store {
-    /// Makes this the store of `cluster`, with `member` as its only member and no alarms. All other members are marked as removed.
-    /// Nothing may be pending. Uses one synced transaction.
+    /// Makes this the store of `cluster`, with `member` as its only member and no alarms. All other members are marked
+    /// as removed. Nothing may be pending. Uses one synced transaction.
     ///
     /// A positive `bump` is added to the revision, and all older revisions are compacted.
     pub fn refound(&mut self, cluster: ClusterId, member: NodeId, bump: i64) -> Result<(), StoreError> {

@@ -1,14 +1,16 @@
-//! Removal: takes compacted versions out of the database, in slices that are part of flushes.
+//! Removal: the garbage collection that deletes compacted versions from the database. It runs in slices, as part of
+//! flushes.
 //!
-//! A compaction at C takes effect for readers at once. Removal follows, and deletes what has become unreachable. It walks `revs`
-//! upwards to C. At each record x it deletes the older versions of x's key, since no read can return them any more, and x itself
-//! if it is a tombstone. Two things stay although C would allow their removal: the changes of revision C itself (since a history
-//! from C on shows all of C), and so a tombstone made exactly at C. The next compaction's walk starts with C again, and finds
-//! them.
+//! A compaction at revision C takes effect for readers immediately. Removal later deletes what has become unreachable.
+//! It walks `revs` in ascending order up to C. For each record, it deletes the older versions of the same key, which no
+//! read can return any more. If the record is a tombstone, it deletes the record too.
 //!
-//! - Removal begins only once the database has everything up to the target, and the compaction itself.
-//! - The walk passes no pin: neither a revision that is being read, nor the cursor of a transfer. If a tombstone were removed
-//!   between two slices of a transfer, its receiver would keep the put that it got before.
+//! The changes of revision C itself are kept, including tombstones, because the history from C on must show all of C.
+//! The next compaction's walk starts at C again and handles them.
+//!
+//! - Removal only starts once the database has everything up to the target revision, and the compaction itself.
+//! - The walk never passes a pin, which is either a revision being read or the cursor of a transfer. If a tombstone
+//!   were removed between two slices of a transfer, the receiver would keep the deleted put.
 
 use std::collections::BTreeMap;
 
@@ -20,19 +22,19 @@ use super::{
 };
 use crate::types::{Bug, Bugs, KeyRev, Revision};
 
-/// The most records in one slice, so that a long walk over records that stay does not delay a flush.
+/// The maximum records examined in one slice, so that a long walk over live records does not delay a flush.
 const RECORDS_PER_SLICE: u32 = 4096;
 
-/// About how many pages one deleted version changes: its leaf in `revs`, its leaf in `keys`, and the pages above.
+/// Deleting a version modifies about this many pages: its leaves in `revs` and `keys`, and their parents.
 const PAGES_PER_DELETE: u32 = 3;
 
 /// The progress of removal. Kept in `meta`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
-    /// Removal is complete for the records below. (Of the records from here on, no tombstone was removed on this board.)
+    /// Removal is complete for all earlier records. This board has removed no tombstone at or after this position.
     pub(super) done: KeyRev,
-    /// Tombstones below may be missing. This is above `done` only if they were removed on a board that this one got its content
-    /// from.
+    /// Tombstones before this position may be missing. It is only after `done` if this board received its records from
+    /// a board that had removed them.
     pub(super) reach: KeyRev,
     /// The next record of the walk.
     walk: KeyRev,
@@ -41,13 +43,13 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// The progress of a board that got its content from others.
+    /// The progress of a board that has received its records in a transfer.
     pub(super) fn received(done: KeyRev, reach: KeyRev) -> Progress {
         Progress { done, reach, walk: done, target: done.main }
     }
 
-    /// Tells whether the versions are gone that changes up to `revision` have replaced or deleted. `done` cannot tell: it stays
-    /// before the changes of the target itself.
+    /// Returns whether all versions replaced or deleted by changes up to `revision` have been removed. `done` cannot
+    /// answer this, because it stops before the target revision's own changes.
     pub(super) fn has_passed(&self, revision: Revision) -> bool {
         self.walk > KeyRev::end_of(revision)
     }
@@ -66,11 +68,11 @@ impl Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PinId(u64);
 
-/// Identifies a transfer while it lasts. The sender chooses it.
+/// Identifies an active transfer. The sender chooses the id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransferId(pub u64);
 
-/// Everything that removal must keep.
+/// The revisions and transfer cursors that removal must not pass.
 #[derive(Debug, Default)]
 pub(super) struct Pins {
     last: u64,
@@ -114,7 +116,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// The next slice, if anything can be removed now. `compacted` is the revision that the database knows of.
+    /// Plans the next slice, if anything can be removed now. `compacted` is the compacted revision in the database.
     pub(super) fn make(
         progress: &Progress,
         compacted: Revision,
@@ -169,8 +171,9 @@ impl Plan {
         Ok(progress)
     }
 
-    /// The versions to delete because of one record, at most `max`, and whether they are all. A tombstone is deleted together
-    /// with the last version that it hides, and never before the walk has passed it (`Progress::reach`).
+    /// Returns up to `max` versions that `record` makes obsolete, and whether that is all of them. A tombstone is
+    /// deleted together with the last version that it hides, and never before the walk has passed it (see
+    /// `Progress::reach`).
     fn doomed(
         &self,
         txn: &dyn Transaction,

@@ -1,14 +1,14 @@
 //! Ranges that are sorted by something other than the key.
 //!
-//! Sorting needs all rows, and these may be the whole store. So they are not held in memory. Instead there are several passes
-//! over the range. Each selects the next rows in the order, as many as a slice may hold, and answers them.
+//! Sorting needs all rows, but a range may cover the whole store and not fit in memory. The range is therefore scanned
+//! in several passes. Each pass selects the next rows in sort order, as many as fit in a slice, and returns them.
 //!
 //! ```text
-//!   pass 1:  walk all keys, hold the first n in the order  -> answer them
-//!   pass 2:  walk all keys, hold the next n after those    -> answer them      .. until a pass has held all remaining rows
+//!   pass 1:  walk all keys, buffer the first n in sort order  -> return them
+//!   pass 2:  walk all keys, buffer the next n                 -> return them      .. until no rows remain
 //! ```
 //!
-//! Rows that are equal in this order are sorted by their keys, ascending in both directions.
+//! Ties are broken by key in ascending order, even in a descending sort.
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
@@ -20,17 +20,18 @@ use super::{
 };
 use crate::types::{KeyRange, RangeRequest, SortOrder, SortTarget};
 
-/// The memory of a held row besides its bytes.
+/// The memory overhead of a buffered row.
 const HELD_OVERHEAD_BYTES: u64 = 160;
 
+/// The progress of a sorted range read.
 #[derive(Clone, Default)]
 pub(super) struct Sorted {
     bounds: Bounds,
     /// The second part of the range, which each pass reads after the first.
     second: Option<KeyRange>,
     in_second: bool,
-    /// The number of rows at the beginning of the range that take part; further ones are only counted. This is a quirk of etcd:
-    /// with a target but no order, it fetches only the limit and one more key before it sorts.
+    /// Only this many rows at the start of the range are sorted. The rest are only counted. This copies a quirk of
+    /// etcd: with a sort target but no sort order, it fetches only `limit + 1` keys before it sorts.
     window: u64,
     /// The number of keys in this pass so far.
     seen: u64,
@@ -39,14 +40,15 @@ pub(super) struct Sorted {
     answered: u64,
     first_pass: bool,
     answering: bool,
-    /// The first row that did not fit into this pass: it and all after it are left for later passes.
+    /// The first row that did not fit into this pass. It and all later rows are left for later passes.
     first_dropped: Option<Held>,
     held: BTreeSet<Held>,
     held_bytes: u64,
-    /// The last answered row: the next pass selects the rows after it.
+    /// The last row returned. The next pass selects the rows after it.
     last: Option<Held>,
 }
 
+/// A buffered row with its sort key.
 #[derive(Clone, PartialEq, Eq)]
 struct Held {
     by: By,
@@ -139,7 +141,7 @@ impl Slice<'_> {
         Ok(ended)
     }
 
-    /// A part of a pass.
+    /// Continues the current pass for one slice, buffering the rows that come next in sort order.
     fn select(&mut self, sorted: &mut Sorted) -> Result<(), StoreError> {
         let mut walk = Walk::new(self.view, &sorted.bounds, self.at)?;
         for _ in 0..self.limits.rows.max(1) {

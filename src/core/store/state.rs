@@ -1,7 +1,7 @@
-//! The state of the store as a whole, and its rows in `meta`.
+//! The store's global state, and its rows in the `meta` table.
 //!
-//! `state` is always written in the transaction with the data that it describes. A store that is behind its applied index loses
-//! entries, and one that is ahead of it applies them twice.
+//! The `state` row is always written in the same transaction as the data that it describes. If the data were behind the
+//! applied index, entries would be lost. If it were ahead, entries would be applied twice.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::types::{AlarmKind, ClusterId, EntryId, KeyRev, Membership, NodeId, Revision};
 
-/// The format of all rows. It is raised when their bytes change.
+/// The on-disk format version. Increment it when the encoding of any row changes.
 ///
 /// 2: a row of `keys` may hold several versions (`versions`). All rows of format 1 are valid in format 2.
 const FORMAT: u16 = 2;
@@ -55,7 +55,8 @@ impl State {
     }
 }
 
-/// The state of a database, or after a layer: that after some entry, and the progress of the next one if it is applied in parts.
+/// The state that the database or a sealed layer represents: the state after some entry, plus the progress of the next
+/// entry if that is partly applied.
 #[derive(Clone, Debug)]
 pub(super) struct AsOf {
     pub(super) state: State,
@@ -63,7 +64,7 @@ pub(super) struct AsOf {
 }
 
 impl AsOf {
-    /// The last entry that this state has changes of.
+    /// The last entry that is fully or partly included.
     pub(super) fn last(&self) -> EntryId {
         self.unfinished.as_ref().map_or(self.state.applied, |unfinished| unfinished.entry)
     }
@@ -147,7 +148,7 @@ pub(super) fn put_layout(txn: &mut dyn Transaction, usage: &Usage) -> Result<(),
     put(txn, "layout", &layout)
 }
 
-/// Called before the first row that an older build could not read.
+/// Updates the stored format version. Call this before writing any row that older versions could not read.
 pub(super) fn raise_format(txn: &mut dyn Transaction) -> Result<(), StoreError> {
     match get::<Layout>(txn, "layout")? {
         Some(layout) if layout.format < FORMAT => put(txn, "layout", &Layout { format: FORMAT, ..layout }),
@@ -167,7 +168,7 @@ pub(super) fn put_progress(txn: &mut dyn Transaction, progress: &Progress) -> Re
     put(txn, "progress", progress)
 }
 
-/// `None`: the store is complete again.
+/// Stores the progress of an incoming transfer. `None` marks the store as complete again.
 pub(super) fn put_mark(txn: &mut dyn Transaction, mark: Option<&ReceiveMark>) -> Result<(), StoreError> {
     match mark {
         Some(mark) => put(txn, "receive", mark),

@@ -1,35 +1,37 @@
-//! Counts of keys, by parts (*stretches*) of the key space, so that counting a range need not walk all of it.
+//! Caches key counts per segment (*stretch*) of the key space, so that counting a range need not scan all of it.
 //!
 //! ```text
 //!   boundaries:   ""        b07        b13               n22          END
 //!   keys between:    64         61        not known         70
 //!
-//!   count of [b03, n30): walk b03..b07, add 61, walk b13..n22 (and learn), add 70, walk ..n30
+//!   count of [b03, n30): walk b03..b07, add 61, walk b13..n22 (and cache the count), add 70, walk ..n30
 //! ```
 //!
-//! etcd returns with every range how many keys it has, whatever the limit. It uses an index of all keys in memory; this one has a
-//! thousandth of its size. A stretch is walked once, when it is counted, and then kept up to date by applied changes. All numbers
-//! are exact for the newest state. Older states are walked.
+//! Every etcd range response includes the total number of keys, regardless of the limit. etcd gets it from an in-memory
+//! index of all keys. This cache is about a thousandth of that size.
 //!
-//! Not here: keys other than the boundaries, and anything that survives a restart.
+//! A stretch is scanned the first time it is counted, and applied changes then keep its count up to date. All counts
+//! are exact for the current revision. Reads of older revisions scan the range.
+//!
+//! The cache stores no keys except the boundaries, and does not survive a restart.
 
 use std::{collections::BTreeMap, ops::Bound};
 
 use super::format;
 
-/// The keys in a new stretch, which is also what must be walked at both ends of a range. It doubles when there is no space for
-/// that many boundaries.
+/// The initial number of keys per stretch, which is also how many keys must be scanned at each end of a range. The
+/// stride doubles whenever the boundaries exceed `BYTES_MAX`.
 const STRIDE: u32 = 32;
 
-/// The size of all boundaries: enough for 32 keys a stretch up to about 100 000 keys of 30 bytes, and for 512 with a million.
+/// The memory limit for all boundaries. With 30-byte keys, it allows a stride of 32 up to about 100 000 keys, and a
+/// stride of 512 for a million keys.
 const BYTES_MAX: usize = 384 << 10;
 
-/// The memory of a boundary besides its bytes: its slot in the node, half empty at worst, and an allocation.
+/// The memory overhead of a boundary: its slot in the tree node (half empty at worst) and an allocation.
 const OVERHEAD_BYTES: usize = 80;
 
 pub(super) struct Tally {
-    /// The beginning of each stretch (a prefix of `keys`), and its number of keys if that is known. There is always one that
-    /// begins at "".
+    /// The start of each stretch (a prefix in `keys`), and its key count if known. One stretch always starts at "".
     stretches: BTreeMap<Box<[u8]>, Option<u32>>,
     bytes: usize,
     stride: u32,
@@ -43,13 +45,13 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// In an unknown stretch, a boundary is set after this many keys.
+    /// While counting a stretch of unknown size, a walk sets a boundary after this many keys.
     pub(super) fn stride(&self) -> u32 {
         self.stride
     }
 
-    /// The end and the total count of the known stretches that follow each other from `from` on and end before or at `until`.
-    /// `None` if there is no such stretch.
+    /// Sums the consecutive counted stretches that start at `from` and end at or before `until`. Returns their end and
+    /// their total count, or `None` if there is no such stretch.
     pub(super) fn known(&self, from: &[u8], until: &[u8]) -> Option<(&[u8], u64)> {
         let bounds = (Bound::Included(from), Bound::Unbounded);
         let mut stretches = self.stretches.range::<[u8], _>(bounds);
@@ -68,7 +70,7 @@ impl Tally {
         Some((end?, keys))
     }
 
-    /// Tells whether the stretch around `at` is known. Then it should not be split.
+    /// Returns whether the stretch that contains `at` has a known count. Such a stretch should not be split.
     pub(super) fn is_known_around(&self, at: &[u8]) -> bool {
         let bounds = (Bound::Unbounded, Bound::Included(at));
         self.stretches.range::<[u8], _>(bounds).next_back().is_some_and(|(_, count)| count.is_some())
@@ -89,7 +91,7 @@ impl Tally {
         *stretch = Some(count);
     }
 
-    /// Sets a new boundary. The count of the stretch around it does not apply to its two parts.
+    /// Adds a boundary. The counts of both resulting stretches are unknown.
     pub(super) fn split(&mut self, at: &[u8]) {
         self.bytes += at.len() + OVERHEAD_BYTES;
         if self.bytes > BYTES_MAX {
@@ -106,7 +108,7 @@ impl Tally {
     pub(super) fn created(&mut self, prefix: &[u8]) {
         let widest = self.stride.saturating_mul(4);
         if let Some((_, stretch @ Some(_))) = self.around(prefix) {
-            // A stretch that has become too long is counted again, and split.
+            // Forget the count of a stretch that has grown too long, so that the next read recounts and splits it.
             *stretch = stretch.map(|count| count + 1).filter(|&count| count <= widest);
         }
     }

@@ -1,4 +1,4 @@
-//! The sender's side of catching up: sends the content of this store to another board.
+//! The sending side of a store transfer, which copies this store's contents to a board that is catching up.
 //!
 //! ```text
 //!   sender                                        receiver
@@ -10,11 +10,12 @@
 //!   transfer_tail                 ------------->  receive_finish
 //! ```
 //!
-//! A slice holds the records of `revs` after the cursor, in ascending order. A full transfer starts at the beginning, and an
-//! incremental one where the receiver is. There is no other difference.
+//! A slice holds the records of `revs` after the cursor, in ascending order. The only difference between a full and an
+//! incremental transfer is the starting cursor. A full transfer starts at the beginning of history.
 //!
-//! Invariant: no tombstone after the cursor is removed here, since it hides puts that the receiver has. So removal does not pass
-//! the cursor of an active transfer, and the receiver starts from the beginning if removal had passed its cursor before.
+//! Invariant: the sender removes no tombstone after the cursor, because the tombstone may delete a put that the
+//! receiver has. Removal therefore never passes the cursor of an active transfer. If removal has already passed the
+//! receiver's cursor, the receiver starts from the beginning.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,18 +24,18 @@ use crate::types::{
     AlarmKind, Bytes, ClusterId, EntryId, KeyRev, LeaseId, Membership, NodeId, Revision, limits,
 };
 
-/// The sender's progress of removal, which the receiver needs to know.
+/// How far removal has progressed on the sender. The receiver uses it to decide whether it can keep its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferBase {
-    /// Everything below that can be removed is removed.
+    /// Removal is complete for all records before this position.
     pub done: KeyRev,
-    /// From here on, no tombstone has been removed.
+    /// No tombstone at or after this position has been removed.
     pub reach: KeyRev,
     /// The last entry that the sender has applied: it is committed.
     pub applied: EntryId,
 }
 
-/// Some records in ascending order: all that exist after `after` and up to `next`.
+/// A batch of records in ascending order: all records after `after`, up to and including `next`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferSlice {
     /// The requested cursor.
@@ -48,14 +49,14 @@ pub struct TransferSlice {
     pub applied: EntryId,
 }
 
-/// Everything except the history, as of one applied entry.
+/// The final message of a transfer: everything except the records, as of one applied entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferTail {
     pub cluster: ClusterId,
     pub at: EntryId,
     pub revision: Revision,
     pub compacted: Revision,
-    /// The last existing record. A receiver that is not there yet has missed a slice.
+    /// The last existing record. A receiver whose cursor is before it has missed a slice.
     pub last: KeyRev,
     pub state_hash: u32,
     pub membership: Membership,
@@ -64,14 +65,14 @@ pub struct TransferTail {
     pub leases: Vec<(LeaseId, Lease)>,
 }
 
-// Data from a peer has a checksum, and its sender is known, but it may still be invalid. The store's content is compared with
-// other members' later, so invalid data must not be stored.
+// Data from a peer is checksummed and comes from a known sender, but it may still be invalid. It must not be stored in
+// that case, because the store's contents are later compared with those of other members.
 
-/// No cluster gets there: at a million revisions a second it takes 70 000 years.
+/// A bound that no real cluster reaches: it would take 70 000 years at a million revisions per second.
 const REVISION_MAX: i64 = 1 << 61;
 
 impl TransferSlice {
-    /// Tells whether a store could have sent this.
+    /// Returns whether the slice is well-formed, so that a correct sender could have sent it.
     pub(super) fn is_sound(&self) -> bool {
         let mut before = self.after;
         let ascending = self.records.iter().all(|record| {
@@ -84,7 +85,7 @@ impl TransferSlice {
 }
 
 impl TransferTail {
-    /// Tells whether a store could have sent this.
+    /// Returns whether the tail is well-formed, so that a correct sender could have sent it.
     pub(super) fn is_sound(&self) -> bool {
         let revisions = (1..=REVISION_MAX).contains(&self.revision.0)
             && (-1..=self.revision.0).contains(&self.compacted.0)
@@ -95,8 +96,8 @@ impl TransferTail {
 }
 
 impl Store {
-    /// Begins a transfer. Removal pauses until the transfer is moved. Send the returned base to the receiver. `None`: removal is
-    /// running at this moment, so ask again after that flush.
+    /// Starts a transfer, and returns the base to send to the receiver. Removal pauses until `move_transfer` is called.
+    /// Returns `None` if a flush is removing records right now. In that case, retry after the flush.
     pub fn pin_transfer(&mut self, id: TransferId) -> Option<TransferBase> {
         if self.job == Some(Job::Flush { removes: true }) {
             return None;
@@ -109,17 +110,17 @@ impl Store {
         TransferBase { done: self.progress.done, reach: self.progress.reach, applied: self.applied() }
     }
 
-    /// The receiver has stored everything up to `cursor`, so removal may go that far. The cursor never moves back.
+    /// Lets removal advance to `cursor`, up to which the receiver has stored everything. The cursor never moves back.
     pub fn move_transfer(&mut self, id: TransferId, cursor: KeyRev) {
         self.pins.move_transfer(id, cursor);
     }
 
-    /// The transfer has ended, or was given up. It cannot be continued after this.
+    /// Releases the pin of a finished or abandoned transfer. The transfer cannot be resumed afterwards.
     pub fn unpin_transfer(&mut self, id: TransferId) {
         self.pins.unpin_transfer(id);
     }
 
-    /// The records after `after`: at least one if there is one, and more while they fit.
+    /// Reads the records after `after`, up to `bytes_max`. Returns at least one record if there is any.
     pub fn transfer_slice(&self, after: KeyRev, bytes_max: u64) -> Result<TransferSlice, StoreError> {
         let snapshot = self.base()?;
         let mut rows = self.view(&*snapshot).scan(Table::Revs, &format::rev_key(after.next()))?;
@@ -128,7 +129,7 @@ impl Store {
         let mut bytes = 0;
         while let Some((row, record)) = rows.next()? {
             let rev = format::decode_rev(row)?;
-            // Unfinished changes are left out: the sender's state and the tail are those before them.
+            // Skip the changes of a partly applied command. The sender's state and the tail do not include them.
             if rev.main > self.revision() {
                 break;
             }
@@ -144,7 +145,7 @@ impl Store {
         Ok(slice)
     }
 
-    /// Must be called together with the slice that was `done`, with no entry applied in between.
+    /// Builds the tail. Call it right after reading the `done` slice, with no entry applied in between.
     pub fn transfer_tail(&self) -> Result<TransferTail, StoreError> {
         let state = self.state();
         let snapshot = self.base()?;

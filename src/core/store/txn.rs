@@ -1,8 +1,8 @@
-//! Transactions: choose a branch, check it, carry it out.
+//! Applies transactions, in the same three phases as etcd (server/etcdserver/txn):
 //!
-//! The order is etcd's (server/etcdserver/txn). All compares, including nested ones, read the state before the transaction and
-//! choose the path. Then every operation on the path is checked, puts first. Then they are carried out, and nothing can fail any
-//! more.
+//! 1. All compares, including nested ones, read the state before the transaction and choose the branches to run.
+//! 2. Every operation in the chosen branches is checked, puts first.
+//! 3. The operations are executed. The transaction can no longer be rejected at this point.
 
 use std::cmp::Ordering;
 
@@ -18,13 +18,14 @@ use crate::types::{
 };
 
 impl TxnRequest {
-    /// Tells whether one of its branches has a put. Nested transactions are ignored: members of earlier builds apply them in spite of an
-    /// alarm, so no other member may refuse them then. `puts` keeps them out of the log.
+    /// Returns whether either branch directly contains a put. Nested puts are ignored: members that run older versions
+    /// apply them despite a `NoSpace` alarm, so all members must. They are rejected before they are proposed instead,
+    /// using `puts`.
     pub(super) fn puts_at_top(&self) -> bool {
         self.ops().any(|op| matches!(op, TxnOp::Put(_)))
     }
 
-    /// Tells whether one of its branches has a put, at any depth.
+    /// Returns whether either branch contains a put, at any depth.
     pub fn puts(&self) -> bool {
         self.ops().any(|op| match op {
             TxnOp::Put(_) => true,
@@ -33,7 +34,7 @@ impl TxnRequest {
         })
     }
 
-    /// Tells whether one of its branches has anything but ranges.
+    /// Returns whether either branch contains an operation other than a range.
     pub fn writes(&self) -> bool {
         self.ops().any(|op| !matches!(op, TxnOp::Range(_)))
     }
@@ -43,7 +44,7 @@ impl TxnRequest {
     }
 }
 
-/// A transaction with the results of its compares.
+/// The branch that a transaction's compares have chosen, with nested transactions resolved too.
 struct Path<'r> {
     succeeded: bool,
     steps: Vec<Step<'r>>,
@@ -126,8 +127,10 @@ impl Apply<'_> {
         Ok(is(order, compare.result))
     }
 
-    /// `emptied`: an earlier delete without an end has deleted all keys from this one on. (`check_txn` compares puts with other
-    /// deletes.) etcd panics if a put then needs the previous value or lease.
+    /// Checks the preconditions of a put.
+    ///
+    /// `emptied` is the lowest start key of the open-ended deletes so far. All keys from there on will be gone, and
+    /// etcd panics if a put then needs the previous value or lease. `check_txn` handles conflicts with other deletes.
     fn may_put<'r>(&self, op: &'r TxnOp, emptied: &mut Option<&'r Bytes>) -> Result<(), Stop> {
         if let TxnOp::DeleteRange(DeleteRangeRequest { range, .. }) = op
             && range.end() == RangeEnd::Open
@@ -149,7 +152,7 @@ impl Apply<'_> {
         if *revision > self.state.revision {
             return Err(Error::FutureRevision.into());
         }
-        // As in etcd: negative revisions are refused, except by a store that was never compacted (-1).
+        // As in etcd, negative revisions are rejected, except for -1 on a store that was never compacted.
         if revision.0 != 0 && *revision < self.state.compacted {
             return Err(Error::Compacted(self.state.compacted).into());
         }
@@ -183,7 +186,7 @@ impl Apply<'_> {
 }
 
 impl Compare {
-    /// A missing key has version, revisions and lease 0, and no value to compare with.
+    /// Evaluates the compare for a missing key. Its version, revisions and lease count as 0, and a value compare fails.
     pub fn holds_without_key(&self) -> bool {
         let order = match &self.value {
             CompareValue::Version(given) => 0.cmp(given),

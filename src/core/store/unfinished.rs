@@ -1,4 +1,5 @@
-//! Commands that are applied in parts, because they change more than may be pending, or would delay other requests for too long.
+//! Applies large commands in parts. A command is split if its changes exceed the pending limit, or if it would delay
+//! other requests for too long.
 //!
 //! ```text
 //!   apply(entry) -> Paused -> flush -> apply(the same entry) -> Paused -> .. -> Done
@@ -6,30 +7,33 @@
 //!   layers, database:   the state BEFORE the command | rows of its revision so far | Unfinished
 //! ```
 //!
-//! Until the command is done, readers see the store as it was before: no read goes beyond the state's revision, and that moves
-//! only once, at the end. A restart continues from the mark in the database, which was written together with the rows that it
-//! describes.
+//! Until the command is done, readers see the store as it was before. Reads never go past the state's revision, and
+//! that revision only advances at the end. After a restart, the command resumes from the `Unfinished` row in the
+//! database, which was written together with the rows that it describes.
 //!
-//! To continue means to execute the command from its start again, and to skip what is done. The result is the same, because
-//! everything that the command reads stays as it was: keys are read at places in history that no compaction can reach before the
-//! command is done, and only later commands change leases and alarms. The rows of keys that a lease holds disappear on the way,
-//! and are not read again. Many parts do not cost more work than one: finished deletes and compares are remembered, not repeated.
+//! To resume, the store executes the command again from the start and skips the finished work. The result is the same,
+//! because the command's inputs do not change:
 //!
-//! So the outcome and the state's hash do not depend on when a board paused, flushed, or lost its power.
+//! - Keys are read at positions in history that no compaction can reach before the command is done.
+//! - Only later commands change leases and alarms.
+//! - Rows of `lease_keys` are deleted along the way, but are not read again.
+//!
+//! The outcome and the state hash therefore do not depend on when a board paused, flushed or lost power. Splitting adds
+//! no work either, because the results of finished deletes and compares are remembered.
 
 use serde::{Deserialize, Serialize};
 
 use super::layer::Pending;
 use crate::types::{Bytes, EntryId};
 
-/// Other requests get their turn after this many changes: a few milliseconds.
+/// A command yields to other requests after this many changes, which take a few milliseconds.
 const CHANGES_PER_PART: u32 = 1024;
 
-/// A part makes at least this share of the pending limit pending, so that small commands are not split when the limit is nearly
-/// reached.
+/// A part adds at least `1 / PART_SHARE` of the pending limit before it pauses for that limit. This keeps small
+/// commands from being split when the limit is nearly reached.
 const PART_SHARE: u64 = 64;
 
-/// The progress of a command. Kept in `meta`.
+/// The progress of a partly applied command. It is stored in `meta`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Unfinished {
     /// The entry of the command.
@@ -38,7 +42,7 @@ pub(super) struct Unfinished {
     pub(super) changes: u32,
     /// The running checksum, including these changes.
     pub(super) hash: u32,
-    /// The results of the compares of the transaction and its nested ones, in the order in which they were decided.
+    /// Whether the compares succeeded, for the transaction and each nested transaction, in order of evaluation.
     paths: Vec<bool>,
     /// The number of keys deleted by each finished delete.
     deletes: Vec<u32>,
@@ -66,18 +70,18 @@ impl Unfinished {
     }
 }
 
-/// One execution of a command: what earlier executions have done, and what this one adds.
+/// Tracks one execution of a command: what earlier executions have done, and what this one adds.
 pub(super) struct Course {
     so_far: Unfinished,
     /// The number of changes made by earlier executions.
     done: u32,
-    /// The positions of the next compares, and the next delete, among the known results.
+    /// The indexes of the next compare result in `so_far.paths` and of the next delete in `so_far.deletes`.
     next_path: usize,
     next_delete: usize,
 }
 
 impl Course {
-    /// `before`: the earlier progress, if there is any. `hash`: the state's.
+    /// Starts an execution. `before` is the saved progress, if any, and `hash` is the current state hash.
     pub(super) fn new(entry: EntryId, before: Option<Unfinished>, hash: u32) -> Course {
         let so_far = before.unwrap_or_else(|| Unfinished::new(entry, hash));
         assert_eq!(so_far.entry, entry, "it goes on with another entry");
@@ -94,12 +98,12 @@ impl Course {
         self.done
     }
 
-    /// Tells whether the command's needs were checked by an earlier execution.
+    /// Returns whether the command is resuming, in which case its preconditions were already checked.
     pub(super) fn goes_on(&self) -> bool {
         self.done > 0
     }
 
-    /// The known result of the next compares. `None`: they must be evaluated.
+    /// The saved result of the next transaction's compares, or `None` if they must be evaluated.
     pub(super) fn path(&mut self) -> Option<bool> {
         self.next_path += 1;
         self.so_far.paths.get(self.next_path - 1).copied()
@@ -109,13 +113,13 @@ impl Course {
         self.so_far.paths.push(holds);
     }
 
-    /// The number of keys that the next delete has deleted. `None`: it is not done yet.
+    /// The saved key count of the next delete, or `None` if that delete has not finished.
     pub(super) fn deleted(&mut self) -> Option<u32> {
         self.next_delete += 1;
         self.so_far.deletes.get(self.next_delete - 1).copied()
     }
 
-    /// The position of the unfinished delete. `None` at its beginning.
+    /// Takes the saved position of the paused delete. Returns `None` if the delete has not started.
     pub(super) fn under_way(&mut self) -> Option<UnderWay> {
         self.so_far.under_way.take()
     }
@@ -124,13 +128,13 @@ impl Course {
         self.so_far.deletes.push(deleted);
     }
 
-    /// The progress at a place between two changes.
+    /// Captures the progress between two changes.
     pub(super) fn mark(&self, changes: u32, hash: u32, under_way: Option<UnderWay>) -> Unfinished {
         Unfinished { changes, hash, under_way, ..self.so_far.clone() }
     }
 }
 
-/// Decides when a layer is closed, and when a command pauses.
+/// Decides when to seal a layer and when to pause a command.
 #[derive(Clone, Copy)]
 pub(super) struct Pace {
     pub(super) pending_bytes_max: u64,
@@ -141,12 +145,12 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Tells whether to close the active layer: the changes of small tables must fit into one transaction.
+    /// Returns whether to seal the active layer. Its changes to the small tables must fit into one transaction.
     pub(super) fn closes_layer(&self, pending: &Pending) -> bool {
         pending.active.small_pages(self.page_bytes.into()) >= self.flush_pages_max.into()
     }
 
-    /// Tells whether to pause after this many changes of this part.
+    /// Returns whether to pause, given the number of changes that this part has made.
     pub(super) fn pauses(&self, pending: &Pending, changes: u32) -> bool {
         let (bytes, max) = (pending.bytes(), self.pending_bytes_max);
         changes >= CHANGES_PER_PART || (bytes >= max && bytes - self.pending_before >= max / PART_SHARE)

@@ -1,4 +1,4 @@
-//! The versions of a key in the database: a row of `keys` holds several successive ones.
+//! Packs several consecutive versions of a key into one row of the `keys` table.
 //!
 //! ```text
 //!   a key's versions   90 .. 75 | 74 .. 31 | 30 .. 12
@@ -10,13 +10,14 @@
 //!         | 2 * back + 1 | sub | postcard(Version) |  any other
 //! ```
 //!
-//! A put changes the page that has its key. With short histories the table has few pages, and many puts of a flush share one. Most
-//! versions take two or three bytes here; in a row of its own, each would repeat the key.
+//! A put modifies the page that holds its key. Packing keeps the table small, so that many puts in a flush share a
+//! page. Most versions take two or three bytes here, whereas a separate row per version would repeat the key.
 //!
-//! - No version in a row is older than the revision in the row's key, and those in the key's next row are. So one seek finds the row
-//!   for a place in history. If nothing in it is old enough, the key did not exist there: a tombstone was removed, together with all
-//!   that it hid.
-//! - Format 1 had only rows with one version. They are read as they are, and grow with the next version.
+//! - All versions in a row are at or after the revision in the row's key. The versions in the next row are all older.
+//!   One seek therefore finds the row for any position in history.
+//! - If no version in that row is old enough, the key did not exist at that position: its tombstone was removed,
+//!   together with all the versions that it hid.
+//! - In format 1, every row holds a single version. Such rows are still valid, and later versions are added to them.
 
 use serde::de::DeserializeOwned;
 
@@ -27,10 +28,10 @@ use super::{
 };
 use crate::types::{KeyRev, Revision};
 
-/// The most bytes of several versions in one row. The longest key fits into a page of 4 KiB with them.
+/// The maximum size of the packed versions in one row. With the longest key, the row still fits into a 4 KiB page.
 const SEVERAL_BYTES_MAX: usize = 384;
 
-/// The versions in a row, the newest first.
+/// An iterator over the versions in a row, newest first.
 pub(super) struct Versions<'a> {
     /// The revision in the row's key.
     first: KeyRev,
@@ -96,7 +97,7 @@ impl Iterator for Versions<'_> {
     }
 }
 
-/// The version that most versions have before them.
+/// Predicts the predecessor of `newer` in the common case: the same fields, with the version number one lower.
 fn before(newer: &Found, main: Revision) -> Found {
     let version = newer.version.version.saturating_sub(1);
     Found { rev: KeyRev { main, sub: 0 }, version: Version { version, ..newer.version } }
@@ -132,10 +133,10 @@ fn push<T: serde::Serialize>(bytes: &mut Vec<u8>, value: &T) {
     *bytes = postcard::to_extend(value, std::mem::take(bytes)).expect("a vector takes what memory takes");
 }
 
-/// Adds versions to the database: those of one key after the other, the oldest one first.
+/// Adds versions to the database. The caller must pass them grouped by key, oldest first.
 #[derive(Default)]
 pub(super) struct Adding {
-    /// The newest row of the last key. It is written when the next key begins.
+    /// The newest row of the current key. It is written when the next key starts.
     row: Option<Row>,
 }
 
@@ -147,7 +148,8 @@ struct Row {
 }
 
 impl Adding {
-    /// `key` and `version` are a row of a layer. If the table has the version already, because a flush is repeated, nothing changes.
+    /// Adds a version. `key` and `version` are a row of a layer. Does nothing if the table already has the version,
+    /// which happens when a flush is retried.
     pub(super) fn add(
         &mut self,
         txn: &mut dyn Transaction,
@@ -188,7 +190,7 @@ impl Row {
         .transpose()
     }
 
-    /// Returns false if there is no room for the version.
+    /// Adds a version to the row. Returns false if it does not fit.
     fn add(&mut self, new: &Found) -> Result<bool, StoreError> {
         let Versions { last, older, .. } = Versions::of(self.first, &self.versions)?;
         if last.rev >= new.rev {
@@ -205,7 +207,7 @@ impl Row {
     }
 }
 
-/// Removes versions of a key, given from the newest to the oldest. Missing ones are no error.
+/// Deletes versions of a key. `revs` must be sorted newest first. Missing versions are ignored.
 pub(super) fn remove(
     txn: &mut dyn Transaction,
     prefix: &[u8],
@@ -228,7 +230,7 @@ pub(super) fn remove(
     Ok(())
 }
 
-/// The row without these versions. `None`: it has no other.
+/// Re-encodes a row without the versions in `revs`. Returns `None` if no versions are left.
 fn without(first: KeyRev, versions: &[u8], revs: &[KeyRev]) -> Result<Option<Vec<u8>>, StoreError> {
     let mut left: Option<(Vec<u8>, Found)> = None;
     for found in Versions::of(first, versions)? {
@@ -286,7 +288,7 @@ mod tests {
             changes
         }
 
-        /// Removes what a compaction at this place would remove.
+        /// Removes what a compaction at `at` would remove.
         fn compact(&mut self, at: KeyRev) -> Vec<(&'static [u8], Vec<KeyRev>)> {
             let mut removed = Vec::new();
             for (&key, versions) in &mut self.keys {

@@ -1,4 +1,4 @@
-//! The pending layers and the database as one: the newest layer wins, and markers hide rows.
+//! A merged view of the pending layers and the database. The newest layer wins, and deletion markers hide older rows.
 
 use super::{
     Lease, Record, Row, Rows, Snapshot, StoreError, Table,
@@ -44,7 +44,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The first row of `keys` at or after `key`. Layers delete nothing from `keys`, and no version is in two of them.
+    /// The first row of `keys` at or after `key`. This relies on two facts: layers never delete from `keys`, and no
+    /// version is in two layers.
     pub(super) fn seek_version(&self, key: &[u8]) -> Result<Option<Row<'a>>, StoreError> {
         let mut first = self.base.seek(Table::Keys, key)?;
         for layer in self.pending.layers() {
@@ -66,14 +67,14 @@ impl<'a> View<'a> {
         Ok(Merged { sources })
     }
 
-    /// The version of `key` at a place in history, which may be a tombstone: the newest that is not newer than `at`.
+    /// The newest version of `key` at or before `at`. It may be a tombstone.
     pub(super) fn newest_at(&self, key: &[u8], at: KeyRev) -> Result<Option<Found>, StoreError> {
         let prefix = format::key_prefix(key);
         let prefix_len = prefix.len();
         self.newest_from(&format::with_rev(prefix, at), prefix_len, at)
     }
 
-    /// `newest_at` for a known row to seek from: a prefix of `prefix_len` bytes, and `at`.
+    /// Like `newest_at`, but takes the encoded row key to seek to: a prefix of `prefix_len` bytes, followed by `at`.
     pub(super) fn newest_from(
         &self,
         from: &[u8],
@@ -81,8 +82,7 @@ impl<'a> View<'a> {
         at: KeyRev,
     ) -> Result<Option<Found>, StoreError> {
         let prefix = &from[..prefix_len];
-        // The versions in a layer are newer than those in the lower ones, so the first layer with one at or before `at` has the
-        // newest.
+        // A layer's versions are newer than those in older layers, so the first match is the newest version.
         for layer in self.pending.layers() {
             if let Some((key, Some(value))) = layer.from(Table::Keys, from).next()
                 && key.starts_with(prefix)
@@ -105,12 +105,13 @@ impl<'a> View<'a> {
         versions: &[u8],
         at: KeyRev,
     ) -> Result<Option<Found>, StoreError> {
-        // Pending versions are newer than the database's state, so this row is the database's if it begins earlier.
+        // Pending versions are newer than the database's state. A row that starts at or before that state comes from
+        // the database, and any versions in it after the state must be ignored.
         let state = self.base.state();
         Versions::of(first, versions)?.at(if first <= state { at.min(state) } else { at })
     }
 
-    /// The version of `key` at a place in history, unless it is deleted there.
+    /// The version of `key` at position `at`, or `None` if the key does not exist there.
     pub(super) fn live_at(&self, key: &[u8], at: KeyRev) -> Result<Option<Found>, StoreError> {
         Ok(self.newest_at(key, at)?.filter(|found| !found.version.tombstone))
     }
@@ -132,7 +133,7 @@ impl<'a> View<'a> {
         row.map(|bytes| format::decode_plain("a lease", bytes)).transpose()
     }
 
-    /// Some of the keys that a lease holds, in order: those after `after`.
+    /// Returns up to `rows` of the lease's keys, in order, starting after the key `after`.
     pub(super) fn lease_keys(
         &self,
         id: LeaseId,
@@ -157,20 +158,20 @@ impl<'a> View<'a> {
 }
 
 impl Found {
-    /// The version of a record that is no tombstone.
+    /// Extracts the version from a record that is not a tombstone.
     pub(super) fn of(record: &Record<'_>) -> Found {
         let Record { rev, create, version, lease, tombstone, .. } = *record;
         Found { rev, version: Version { tombstone, create, version, lease } }
     }
 
-    /// The record as far as `keys` has it.
+    /// Builds a record with an empty value from the fields that `keys` stores.
     pub(super) fn without_value<'k>(&self, key: &'k [u8]) -> Record<'k> {
         let Version { tombstone, create, version, lease } = self.version;
         Record { rev: self.rev, key, value: &[], create, version, lease, tombstone }
     }
 }
 
-/// The rows of all layers, in order.
+/// Merges the rows of all layers and the database, in key order.
 pub(super) struct Merged<'a> {
     /// The newest layer comes first.
     sources: Vec<Source<'a>>,
@@ -193,7 +194,7 @@ impl<'a> Merged<'a> {
         }
         loop {
             let heads = self.sources.iter().filter_map(|source| source.head);
-            // The first of equal rows: the newest layer's.
+            // `min_by_key` returns the first of equal rows, which is the newest layer's.
             let Some((key, value)) = heads.min_by_key(|&(key, _)| key) else { return Ok(None) };
             for source in &mut self.sources {
                 if source.head.is_some_and(|(head, _)| head == key) {
@@ -219,7 +220,7 @@ impl<'a> Source<'a> {
         Ok(source)
     }
 
-    /// The next row of the only source: the database, which has no markers.
+    /// Takes the next row when the database is the only source. The database has no deletion markers.
     fn take(&mut self) -> Result<Option<Row<'a>>, StoreError> {
         let row = self.head.and_then(|(key, value)| value.map(|value| (key, value)));
         self.advance()?;

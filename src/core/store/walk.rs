@@ -1,4 +1,4 @@
-//! Walks over the keys of a range as of one place in history, in either direction.
+//! Iterates over the keys of a range as of one position in history, in either direction.
 
 use super::{
     Row, StoreError, Table, format,
@@ -35,7 +35,7 @@ impl Bounds {
         &self.until
     }
 
-    /// The same bounds with an earlier end.
+    /// Returns a copy of the bounds that ends earlier, at `until`.
     pub(super) fn up_to(&self, until: &[u8]) -> Bounds {
         Bounds { from: self.from.clone(), until: until.to_vec() }
     }
@@ -59,7 +59,8 @@ impl Bounds {
     }
 }
 
-/// An ascending walk. It steps from row to row while keys have few versions, and seeks from key to key if they have many.
+/// An ascending walk. It steps from row to row while keys have few versions, and seeks from key to key if they have
+/// many.
 pub(super) struct Walk<'a> {
     view: View<'a>,
     stepping: Option<Merged<'a>>,
@@ -67,22 +68,22 @@ pub(super) struct Walk<'a> {
     from: Vec<u8>,
     until: Vec<u8>,
     at: KeyRev,
-    /// The last key that was handled: its remaining rows are older.
+    /// The prefix of the last key handled. Its remaining rows are older versions and are skipped.
     decided: Vec<u8>,
     keys: u32,
     /// The number of rows that were stepped over without a result.
     wasted: u32,
-    /// See the method.
+    /// The distance between the last two keys found. The method `apart_bytes` returns it.
     apart_bytes: u64,
 }
 
-/// The bytes that a row takes in its page besides its content.
+/// The per-row overhead in a database page.
 const ROW_OVERHEAD_BYTES: u64 = 10;
 
-/// A seek costs about as much as this many steps. So it pays if that many are wasted on a key.
+/// A seek costs about as much as this many steps, so seeking is faster once more steps are wasted per key.
 const STEPS_A_SEEK: u32 = 4;
 
-/// After this many keys, the walk checks again which of the two pays.
+/// After this many keys, a seeking walk tries stepping again.
 const KEYS_A_TRIAL: u32 = 128;
 
 impl<'a> Walk<'a> {
@@ -94,7 +95,7 @@ impl<'a> Walk<'a> {
 
     /// The version of the next existing key. Its prefix is `self.prefix()`.
     pub(super) fn next(&mut self) -> Result<Option<Found>, StoreError> {
-        // The distance before its first key is unknown to a walk.
+        // The first key has no known predecessor, so it counts as far apart.
         self.apart_bytes = if self.decided.is_empty() { FAR_APART } else { 0 };
         while let Some((row, value)) = self.next_row()? {
             self.apart_bytes += (row.len() + value.len()) as u64 + ROW_OVERHEAD_BYTES;
@@ -138,7 +139,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Skips a row that is too new or too old. If stepping does not pay, seeks past all similar rows.
+    /// Skips a row that is too new or too old. If stepping wastes too much, seeks past all such rows of this key.
     fn pass_over(&mut self, prefix: &[u8], at: Option<KeyRev>) {
         self.wasted += 1;
         if self.stepping.is_some() && self.wasted <= STEPS_A_SEEK * (self.keys + 2) {
@@ -151,7 +152,7 @@ impl<'a> Walk<'a> {
         };
     }
 
-    /// Counts a key, and checks whether stepping or seeking pays.
+    /// Counts a key, and switches from seeking back to stepping after `KEYS_A_TRIAL` keys.
     fn decide(&mut self) -> Result<(), StoreError> {
         self.keys += 1;
         if self.stepping.is_some() {
@@ -168,9 +169,9 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The distance between the rows of a key and those of an earlier key, without a walk between them.
+/// Estimates the distance in bytes between the rows of key `earlier` and key `prefix`, for callers without a `Walk`.
 pub(super) fn apart_bytes(view: &View<'_>, earlier: &[u8], prefix: &[u8]) -> Result<u64, StoreError> {
-    /// The most rows to look at.
+    /// The maximum number of rows to examine.
     const ROWS_MAX: u32 = 8;
     let mut rows = view.scan(Table::Keys, &format::behind(earlier))?;
     let mut bytes = 0;
@@ -184,7 +185,8 @@ pub(super) fn apart_bytes(view: &View<'_>, earlier: &[u8], prefix: &[u8]) -> Res
     Ok(FAR_APART)
 }
 
-/// The last existing key in the bounds. Its prefix becomes the new `until`. Needs two seeks for each key that it looks at.
+/// The last existing key in the bounds. Its prefix becomes the new `until`. Needs two seeks for each key that it looks
+/// at.
 pub(super) fn last(view: &View<'_>, bounds: &mut Bounds, at: KeyRev) -> Result<Option<Found>, StoreError> {
     while let Some((row, _)) = view.seek_before(Table::Keys, &bounds.until)? {
         if row < &bounds.from[..] {

@@ -1,11 +1,12 @@
-//! Defragmenting: a copy of the pages in use replaces the file.
+//! Defragments the LMDB file by replacing it with a copy that holds only the pages in use.
 //!
 //! ```text
 //!   make    data.mdb --pages in use--> data.mdb.copy, synced        meanwhile the database is read, not written
 //!   adopt   close; check the copy; rename; sync the directory; open
 //! ```
 //!
-//! A crash before the rename leaves the old file, and a copy that the next start removes. A crash after it leaves the new file.
+//! A crash before the rename leaves the old file, and the next start deletes the copy. A crash after the rename leaves
+//! the new file.
 
 use std::{
     fs::{self, OpenOptions},
@@ -53,8 +54,8 @@ pub(super) fn make(lmdb: &Lmdb) -> Result<(), StoreError> {
 
 fn write(lmdb: &Lmdb) -> Result<(), StoreError> {
     let path = copy_path(&lmdb.dir);
-    // Each piece that LMDB writes (1 MiB) is synced before the next one, so that a sync of the log never waits for more than
-    // that.
+    // Sync each 1 MiB chunk that LMDB writes before it writes the next, so that a WAL sync never waits for more than
+    // one chunk.
     let sync = OFlags::DSYNC.bits().cast_signed();
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).custom_flags(sync).mode(0o600);
@@ -67,7 +68,7 @@ fn write(lmdb: &Lmdb) -> Result<(), StoreError> {
     let done = copied
         .map_err(|error| failed(&lmdb.dir, error))
         .and_then(|()| file.sync_all().map_err(|error| io_error(&path, "cannot be synced", error)));
-    // Half a copy must not use up space that is needed elsewhere.
+    // Delete a partial copy, so that it does not waste disk space.
     done.or_else(|error| remove(&lmdb.dir).and(Err(error)))
 }
 

@@ -1,4 +1,4 @@
-//! The database: LMDB, always fully synced.
+//! The LMDB backend. Every commit is fully synced.
 //!
 //! ```text
 //!   DIR/data.mdb        LMDB's pages
@@ -6,14 +6,15 @@
 //!   DIR/LOCK            held (flock) while the store is open
 //! ```
 //!
-//! - NOSYNC, NOMETASYNC and WRITEMAP are never used: with them, a power cut could leave a file that is no database.
-//! - The map grows, and the file is replaced, only while no transaction is open: each holds `open` for reading.
+//! - NOSYNC, NOMETASYNC and WRITEMAP are never used, because a power failure could then corrupt the file.
+//! - The map is only resized, and the file only replaced, while no transaction is open. To enforce this, every
+//!   transaction holds a read lock on `open`.
 //! - Read transactions are not tied to threads (NOTLS), so any thread can open one.
-//! - Blocks for the next transactions are allocated ahead (`headroom_bytes`), so that a full disk is detected before a commit. In
-//!   a commit, LMDB reports it as EIO, because its write was short.
-//! - LMDB's own locks are not used: see `turns`. Older builds left them in DIR/lock.mdb, which is removed.
-//! - On btrfs the file is overwritten in place, not copied on write. Otherwise a full disk would accept no delete either.
-//! - The kernel must not read ahead: lookups are scattered, and memory is short.
+//! - Disk blocks are preallocated (`headroom_bytes`), so that a full disk is detected before a commit. During a commit,
+//!   LMDB would see a short write and report it as EIO.
+//! - LMDB's own locking is disabled (see `turns`). Older versions used it and left DIR/lock.mdb, which is deleted.
+//! - On btrfs, copy-on-write is disabled for the file. Otherwise even deletes would fail on a full disk.
+//! - Kernel readahead is disabled, because lookups are scattered and memory is scarce.
 
 #![allow(unsafe_code)]
 
@@ -52,7 +53,7 @@ pub struct LmdbOptions {
     pub map_bytes: u64,
     /// The largest size of the map. On a 32-bit board it is at most `MAP_BYTES_MAX`.
     pub map_bytes_max: u64,
-    /// The part of the file that is allocated beyond the pages in use: at least twice what may be pending.
+    /// The disk space to preallocate beyond the pages in use. It should be at least twice the pending limit.
     pub headroom_bytes: u64,
 }
 
@@ -63,17 +64,17 @@ impl Default for LmdbOptions {
     }
 }
 
-/// The largest map. With 32-bit words the address space is 2 or 3 GiB, in pieces, and LMDB's file offsets end at 2 GiB. A
-/// database that needs a larger map than the board can provide would end the process at every start.
+/// The maximum map size. A 32-bit board has 2 or 3 GiB of fragmented address space, and LMDB's file offsets end at 2
+/// GiB there. If the database outgrew what the board can map, Solder would fail at every start.
 const MAP_BYTES_MAX: u64 = if usize::BITS == 32 { 1 << 30 } else { 1 << 46 };
 
-/// If the file cannot be opened again, the process ends.
+/// `Lmdb::open` is only `None` after reopening the file has failed, and that failure is fatal.
 const STILL_OPEN: &str = "the database is open";
 
 type Tables = [Database<'static, Bytes, Bytes>; Table::ALL.len()];
 
 pub struct Lmdb {
-    /// Locked for reading while a transaction is open. Locked for writing to move the map or replace the file.
+    /// Read-locked while a transaction is open. Write-locked to resize the map or replace the file.
     open: RwLock<Option<Open>>,
     turns: Turns,
     options: LmdbOptions,
@@ -83,7 +84,7 @@ pub struct Lmdb {
     _lock: Option<FileLock>,
 }
 
-/// The open file.
+/// An open LMDB environment with its tables.
 struct Open {
     env: Env<WithoutTls>,
     tables: Tables,
@@ -94,7 +95,7 @@ struct Open {
     allocated_bytes: AtomicU64,
 }
 
-/// Held while the file is used.
+/// A read guard that keeps the environment from being resized or closed.
 struct Held<'a>(RwLockReadGuard<'a, Option<Open>>);
 
 impl Deref for Held<'_> {
@@ -113,14 +114,14 @@ impl Open {
         Open::at(dir, map_bytes, EnvFlags::empty())
     }
 
-    /// `path` as LMDB expects it: with NO_SUB_DIR that of the file, else that of the directory.
+    /// Opens an environment. `path` is the data file with NO_SUB_DIR, and otherwise its directory.
     fn at(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Open, StoreError> {
         let env = open_env(path, map_bytes, flags)?;
         let tables = make_tables(&env).map_err(|error| failed(path, error))?;
         Open::of(path, env, tables)
     }
 
-    /// `None`: there are no tables.
+    /// Opens an environment read-only. Returns `None` if it has no tables.
     fn read_only(dir: &Path, map_bytes: u64) -> Result<Option<Open>, StoreError> {
         let env = open_env(dir, map_bytes, EnvFlags::READ_ONLY)?;
         let tables = find_tables(&env).map_err(|error| failed(dir, error))?;
@@ -145,10 +146,10 @@ impl Lmdb {
         made.map_err(|error| io_error(dir, "cannot be made", error))?;
         let lock = take_lock(dir)?;
         copy::remove(dir)?;
-        // Older builds left this file. It does no harm if it cannot be removed.
+        // Older versions left this file behind. Failing to delete it is harmless.
         let _ = fs::remove_file(dir.join("lock.mdb"));
         overwrite_in_place(dir);
-        // Values may be secrets, and older builds did not restrict the access.
+        // Values may be secrets, and older versions did not restrict the file permissions.
         [dir, &data_path(dir)].into_iter().for_each(owner_only);
         let map_bytes_max = options.map_bytes_max.min(MAP_BYTES_MAX);
         let options = LmdbOptions { map_bytes_max, ..options.clone() };
@@ -159,7 +160,8 @@ impl Lmdb {
         Ok(lmdb)
     }
 
-    /// Replaces a file that is copied on write by one that is not. If there is no space for both, the next start tries again.
+    /// Replaces a copy-on-write file with a file that is overwritten in place. If there is no space for both files, the
+    /// next start tries again.
     fn renew(&self) -> Result<(), StoreError> {
         match copy::make(self).and_then(|()| copy::adopt(self, &mut |_| Ok(()))) {
             Err(StoreError::Full { what }) => {
@@ -172,8 +174,8 @@ impl Lmdb {
         }
     }
 
-    /// Opens the database for reading only. Writes nothing, so the file system may be read-only. `None`: the database was never
-    /// completed.
+    /// Opens the database read-only. This works on a read-only file system. Returns `None` if the database was never
+    /// fully created.
     pub fn open_read_only(dir: &Path) -> Result<Option<Lmdb>, StoreError> {
         let lock = find_lock(dir)?;
         let file = fs::metadata(data_path(dir)).map_err(|error| io_error(dir, "cannot be read", error))?;
@@ -212,8 +214,8 @@ impl Lmdb {
         // Dropping the transaction, here or below, aborts it.
         work(&mut writing).map_err(|error| Failed { error, map_is_full: writing.map_is_full })?;
         match writing.txn.commit() {
-            // A retry is safe, even if a sync has failed: all earlier commits were synced before, and all of this transaction is
-            // written anew.
+            // Retrying is safe even if it was a sync that failed. All earlier commits are already synced, and the retry
+            // rewrites everything in this transaction.
             Err(heed::Error::Io(error)) if is_eio(&error) && self.is_disk_full(&open)? => {
                 Err(disk_full(&self.dir).into())
             }
@@ -229,7 +231,7 @@ impl Lmdb {
         let headroom_bytes = self.options.headroom_bytes;
         let used_bytes = (open.env.info().last_page_number as u64 + 1) * u64::from(open.page_bytes);
         let wanted_bytes = used_bytes + headroom_bytes;
-        // This happens only after half of the headroom is used up, not for every page. The headroom may be 0.
+        // Only allocate once half of the headroom is used, not for every page. The headroom may be 0.
         if headroom_bytes == 0
             || open.allocated_bytes.load(Ordering::Relaxed) >= wanted_bytes - headroom_bytes / 2
         {
@@ -245,7 +247,7 @@ impl Lmdb {
         Ok(())
     }
 
-    /// Tells whether the file system has less space left than the headroom.
+    /// Returns whether the file system has less free space than the headroom.
     fn is_disk_full(&self, open: &Open) -> Result<bool, StoreError> {
         Ok(self.free_bytes(open)? < self.options.headroom_bytes)
     }
@@ -257,7 +259,7 @@ impl Lmdb {
         Ok(free.f_bavail.saturating_mul(free.f_frsize))
     }
 
-    /// Doubles the map. Returns false if it has its largest size.
+    /// Doubles the map. Returns false if it is already at its maximum size.
     fn grow(&self) -> Result<bool, StoreError> {
         let alone = self.alone();
         let open = alone.as_ref().expect(STILL_OPEN);
@@ -266,15 +268,15 @@ impl Lmdb {
         if larger as u64 <= map_bytes {
             return Ok(false);
         }
-        // SAFETY: every transaction of this environment is opened with `self.open` held for reading and closed before that is
-        // released, so none is open now. No other process has the file open, because of `LOCK`.
+        // SAFETY: every transaction of this environment is opened with `self.open` held for reading and closed before
+        // that is released, so none is open now. No other process has the file open, because of `LOCK`.
         unsafe { open.env.resize(larger) }.map_err(|error| failed(&self.dir, error))?;
         Ok(true)
     }
 
-    /// Opens the file again after LMDB has failed for good: a full disk has stopped it in the middle of a commit's last page, and
-    /// every later transaction fails with MDB_PANIC. The file is intact then, with that commit or without it, and the same rows
-    /// are written again.
+    /// Reopens the file if LMDB is in its permanent error state. That happens when a full disk interrupts the last page
+    /// write of a commit: every later transaction then fails with MDB_PANIC. The file is intact, with or without that
+    /// commit, and the retry writes the same rows again.
     fn revive(&self) -> Result<(), StoreError> {
         if !matches!(self.held().reader(), Err(heed::Error::Mdb(MdbError::Panic))) {
             return Ok(());
@@ -363,7 +365,7 @@ fn take_lock(dir: &Path) -> Result<FileLock, StoreError> {
     hold(dir, file.map_err(|error| io_error(&path, "cannot be made", error))?)
 }
 
-/// The same for reading only. `None`: the file system is read-only and has no lock file.
+/// Takes the lock for a read-only open. Returns `None` if the file system is read-only and has no lock file.
 fn find_lock(dir: &Path) -> Result<Option<FileLock>, StoreError> {
     let path = dir.join(LOCK);
     match File::open(&path) {
@@ -389,11 +391,11 @@ fn data_path(dir: &Path) -> PathBuf {
 fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutTls>, StoreError> {
     let mut env = EnvOpenOptions::new().read_txn_without_tls();
     env.map_size(map_size(map_bytes, 64 << 10)?).max_dbs(Table::ALL.len() as u32);
-    // SAFETY: NO_READ_AHEAD only changes how pages are read in. `Turns` does what NO_LOCK leaves to the caller. That is not
-    // needed while the tables are opened, or for a copy: then only this thread uses the environment.
+    // SAFETY: NO_READ_AHEAD only changes how pages are read in. `Turns` does what NO_LOCK leaves to the caller. That is
+    // not needed while the tables are opened, or for a copy: then only this thread uses the environment.
     unsafe { env.flags(flags | EnvFlags::NO_READ_AHEAD | EnvFlags::NO_LOCK) };
-    // SAFETY: the file under the map is not changed by others: `LOCK` is held, the path is not opened twice in this process
-    // either, and Solder itself changes the file through LMDB only. It is on a local disk (README).
+    // SAFETY: the file under the map is not changed by others: `LOCK` is held, the path is not opened twice in this
+    // process either, and Solder itself changes the file through LMDB only. It is on a local disk (README).
     unsafe { env.open(path) }.map_err(|error| failed(path, error))
 }
 
@@ -410,7 +412,7 @@ fn make_tables(env: &Env<WithoutTls>) -> heed::Result<Tables> {
     Ok(opened.unwrap_commit())
 }
 
-/// `None`: there are no tables. (One transaction creates all of them.)
+/// Opens the existing tables. Returns `None` if there are none. A single transaction creates all of them.
 fn find_tables(env: &Env<WithoutTls>) -> heed::Result<Option<Tables>> {
     let txn = env.read_txn()?;
     let opened = env.open_databases_and_commit(txn, |opener, txn| -> heed::Result<_> {
@@ -427,7 +429,7 @@ fn find_tables(env: &Env<WithoutTls>) -> heed::Result<Option<Tables>> {
     })
 }
 
-/// A size that LMDB accepts: whole pages, and no more than an address can express.
+/// Rounds a map size up to whole pages, as LMDB requires. Fails if the size exceeds the address space.
 fn map_size(bytes: u64, page_bytes: u32) -> Result<usize, StoreError> {
     let unit = u64::from(page_bytes).max(64 << 10);
     usize::try_from(bytes.next_multiple_of(unit)).map_err(|_| StoreError::Full {
@@ -460,7 +462,7 @@ fn is_eio(error: &std::io::Error) -> bool {
     error.raw_os_error() == Some(Errno::IO.raw_os_error())
 }
 
-/// Turns an error of LMDB into one that says what to do.
+/// Converts an LMDB error into a `StoreError` that tells the operator what to do.
 fn failed(path: &Path, error: heed::Error) -> StoreError {
     let dir = path.display();
     match error {
@@ -483,11 +485,12 @@ fn failed(path: &Path, error: heed::Error) -> StoreError {
 }
 
 struct Reading<'a> {
-    /// Keeps the environment open by itself, so it borrows nothing from `_open`.
+    /// Holds its own reference to the environment, so it does not borrow from `_open`.
     txn: RoTxn<'static, WithoutTls>,
     tables: Tables,
     dir: &'a Path,
-    /// Dropped after the transaction, since fields are dropped in order. `None` for a copy, which only one thread has open.
+    /// Declared after `txn`, so that it is dropped after it. `None` for a defragmented copy, which only one thread has
+    /// open.
     _turn: Option<ReadTurn<'a>>,
     _open: Option<Held<'a>>,
 }
@@ -512,7 +515,7 @@ impl Writing<'_> {
 /// Why a transaction failed.
 struct Failed {
     error: StoreError,
-    /// It may succeed with a larger map.
+    /// The map was full, so a retry with a larger map may succeed.
     map_is_full: bool,
 }
 
@@ -522,7 +525,7 @@ impl From<StoreError> for Failed {
     }
 }
 
-/// Both kinds of transaction read in the same way.
+/// Implements `Snapshot` for a read or write transaction.
 macro_rules! snapshot {
     ($view:ident) => {
         impl Snapshot for $view<'_> {

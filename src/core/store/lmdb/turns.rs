@@ -1,23 +1,25 @@
 //! Keeps LMDB from reusing pages that a read transaction still needs.
 //!
-//! LMDB itself uses a table of readers in `lock.mdb`, written through a shared mapping. On a full disk with copy-on-write
-//! (btrfs), such a write can need a new block. There is none, and the kernel ends the process with SIGBUS. So LMDB runs without
-//! the table (`NO_LOCK`), and its caller must guarantee two things:
+//! LMDB normally tracks readers in `lock.mdb`, which it writes through a shared mapping. On a copy-on-write file system
+//! (btrfs), such a write can need a new block. If the disk is full, the kernel kills the process with SIGBUS. Solder
+//! therefore runs LMDB without the reader table (`NO_LOCK`), and this module provides two guarantees instead:
 //!
-//! - There is one write transaction at a time.
-//! - The write transaction after commit `n` reuses pages that were freed up to commit `n - 1`. So no snapshot older than `n - 1`
-//!   may be open when it begins (`mdb_find_oldest` in LMDB's mdb.c).
+//! - Only one write transaction is open at a time.
+//! - No snapshot older than commit `n - 1` is open when the write transaction after commit `n` starts. That transaction
+//!   reuses pages freed up to commit `n - 1` (`mdb_find_oldest` in LMDB's mdb.c).
 //!
-//! A read transaction is counted under the number of commits before it, and its snapshot is at least as new. It may stay open
-//! during one commit without delaying a write. The write after the next commit waits for it.
+//! Each read transaction is registered under the current commit count, and its snapshot is at least that new. A reader
+//! can stay open across one commit without delaying any write. The write that starts after a second commit waits for
+//! it.
 
 use std::sync::{Condvar, Mutex, MutexGuard};
 
-/// The snapshots that may be open at a time: of the last commit, the one before, and the one in progress.
+/// The number of snapshot generations that can be open: the last commit, the one before, and the one in progress.
 const KEPT: usize = 3;
 
 const NO_PANIC: &str = "no panic while it is held";
 
+/// Coordinates read and write transactions in place of LMDB's own locks.
 #[derive(Default)]
 pub(super) struct Turns {
     counts: Mutex<Counts>,
@@ -27,12 +29,12 @@ pub(super) struct Turns {
 
 #[derive(Default)]
 struct Counts {
-    /// The number of write transactions so far. Aborted ones count, too; then writes wait for readers a little earlier than
-    /// necessary.
+    /// The number of write transactions so far. Aborted ones count, too; then writes wait for readers a little earlier
+    /// than necessary.
     commits: usize,
-    /// The number of open read transactions, by the commits before them.
+    /// The number of open read transactions, indexed by the commit count at their start, modulo `KEPT`.
     open: [usize; KEPT],
-    /// A write transaction waits for a reader to end. Otherwise no read pays for waking it.
+    /// A writer is waiting for a reader to finish. Readers only signal the condition variable if this is set.
     is_awaited: bool,
 }
 
@@ -42,13 +44,13 @@ impl Counts {
     }
 }
 
-/// Held while a read transaction is open, and taken before it begins.
+/// A guard for a read transaction. Take it before the transaction starts, and hold it until the transaction ends.
 pub(super) struct ReadTurn<'a> {
     turns: &'a Turns,
     place: usize,
 }
 
-/// The same for a write transaction.
+/// A guard for a write transaction. Take it before the transaction starts, and hold it until the transaction ends.
 pub(super) struct WriteTurn<'a> {
     turns: &'a Turns,
     _alone: MutexGuard<'a, ()>,
