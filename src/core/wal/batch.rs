@@ -1,11 +1,11 @@
-//! A batch: the records that one sync makes durable, and its bytes.
+//! The on-disk format of a batch: the group of records that one sync makes durable.
 //!
 //! ```text
-//! All numbers are little-endian. A batch begins at a block, and is filled with zeros up to the next.
+//! All numbers are little-endian. A batch starts at a block boundary and is padded with zeros to the next one.
 //!
 //!   0  8  magic "SolderBt"            \
-//!   8  8  sequence of its segment     |  not mixed with the seed: tell a batch of this life from one of an earlier life,
-//!  16  8  number: 1, 2, 3, ...        /  and a damaged one from none, even if the seed is lost
+//!   8  8  sequence of its segment     |  independent of the seed: even if the seed is lost, they distinguish
+//!  16  8  number: 1, 2, 3, ...        /  a current batch from a stale one, and a damaged batch from none
 //!  24  4  bytes of the payload
 //!  28  4  records in the payload
 //!  32  4  crc of the payload          \  both start with the segment's seed
@@ -14,7 +14,7 @@
 //!     ..  zeros, covered by no crc
 //! ```
 //!
-//! The header has a crc of its own, so that a batch with a lost payload still proves that the batch before it was synced.
+//! The header has its own CRC, so that a batch with a lost payload still proves that the previous batch was synced.
 
 use super::format::{crc, u32_at, u64_at};
 
@@ -49,7 +49,7 @@ impl BatchHeader {
         out.extend(sum.to_le_bytes());
     }
 
-    /// `None` if the header is incomplete or has another seed.
+    /// Returns `None` if the header is incomplete, corrupt, or was written with a different seed.
     pub(super) fn decode(bytes: &[u8], seed: u32) -> Option<BatchHeader> {
         let bytes = bytes.get(..BATCH_HEADER_BYTES)?;
         let good = &bytes[..8] == MAGIC && crc(seed, &[&bytes[..36]]) == u32_at(bytes, 36);
@@ -67,14 +67,16 @@ impl BatchHeader {
     }
 }
 
-/// Tells whether this block is a damaged beginning of that batch. Two of the three unseeded fields are enough, since the third
-/// may be the damaged one. Remains of an earlier life have neither this sequence nor this number.
+/// Returns whether `block` is the damaged start of the expected batch. It is enough for two of the three unseeded
+/// fields to match, since the third may be the damaged one. Stale data from an earlier use of the file has a different
+/// sequence and a different number.
 pub(super) fn is_remnant(block: &[u8], sequence: u64, number: u64) -> bool {
     let fields = [&block[..8] == MAGIC, u64_at(block, 8) == sequence, u64_at(block, 16) == number];
     fields.into_iter().filter(|&same| same).count() >= 2
 }
 
-/// The sequence that a block claims, if a batch seems to begin in it. Nothing is checked: this is for segments with a lost seed.
+/// Returns the segment sequence in a block that looks like the start of a batch. It does not check the CRC, because it
+/// is meant for segments whose seed is lost.
 pub(super) fn claimed_sequence(block: &[u8]) -> Option<u64> {
     (&block[..8] == MAGIC).then(|| u64_at(block, 8))
 }

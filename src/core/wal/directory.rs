@@ -1,12 +1,12 @@
-//! The real disk: a directory with one file per slot.
+//! The production implementation of `Disk`: a directory with one file per slot.
 //!
 //! ```text
-//!   wal/00.seg  wal/01.seg  ...     segments, always of their full size
-//!   wal/02.new                      a segment in the making; removed if found
+//!   wal/00.seg  wal/01.seg  ...     segments, always at their full size
+//!   wal/02.new                      a segment being created; deleted if found
 //! ```
 //!
-//! Only the owner can read the files, since values may be secrets. A file gets its name only once its zeros are on the disk. So
-//! `.seg` files are complete, and a short one is damaged.
+//! Only the owner can read the files, since values may be secrets. A file is renamed to `.seg` only after it has been
+//! filled with zeros and synced, so a `.seg` file that is too short must be damaged.
 
 use std::{
     collections::btree_map::{BTreeMap, Entry},
@@ -27,10 +27,11 @@ use crate::system::{is_copied_on_write, overwrite_in_place, owner_only, rename, 
 /// Zeros are written in pieces of this size.
 const ZEROS_BYTES: usize = 64 << 10;
 
-/// Beside a log that is written, this much goes to the disk at a time: 20 ms of a slow card.
+/// A segment that is created in the background is synced in chunks of this size, which delay the WAL's own writes by at
+/// most 20 ms on a slow SD card.
 const AHEAD_BYTES: u64 = 128 << 10;
 
-/// See the module.
+/// A WAL directory and its open segment files.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -39,7 +40,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Opens the directory for the owner of the log. It is created if it does not exist.
+    /// Opens the directory for writing, and creates it if it does not exist.
     pub fn open(path: impl Into<PathBuf>) -> io::Result<Directory> {
         let path = path.into();
         if !path.is_dir() {
@@ -53,7 +54,7 @@ impl Directory {
         Ok(Directory { path, writable: true, files: BTreeMap::new() })
     }
 
-    /// Opens the directory for reading, also while its owner writes.
+    /// Opens the directory read-only. Another process may be writing the WAL at the same time.
     pub fn open_read_only(path: impl Into<PathBuf>) -> io::Result<Directory> {
         let path = path.into();
         fs::read_dir(&path)?;
@@ -87,7 +88,7 @@ impl Directory {
     }
 }
 
-/// A slot that does not exist yet.
+/// A segment file that has yet to be created, possibly by another thread.
 #[derive(Debug)]
 pub struct NewSlot {
     new: PathBuf,
@@ -96,14 +97,14 @@ pub struct NewSlot {
 }
 
 impl NewSlot {
-    /// Makes the slot in small pieces. After each of them but the last, `goes_on` may pause, or give up by returning false.
+    /// Creates the file in small chunks. It calls `goes_on` between chunks, which may sleep, or return false to abort.
     pub fn make(&self, goes_on: &mut dyn FnMut() -> bool) -> io::Result<()> {
         self.make_by(AHEAD_BYTES, goes_on)
     }
 
     fn make_by(&self, piece_bytes: u64, goes_on: &mut dyn FnMut() -> bool) -> io::Result<()> {
         if let Err(error) = self.fill(piece_bytes, goes_on).and_then(|()| rename(&self.new, &self.path)) {
-            // The unnamed file must not hold space that is needed. If removing it fails, too, `list` tries again.
+            // Delete the temporary file to free its space. If that fails too, `list` tries again.
             let _ = fs::remove_file(&self.new);
             return Err(error);
         }
@@ -137,7 +138,7 @@ fn path_in(directory: &Path, slot: Slot) -> PathBuf {
 impl Disk for Directory {
     fn list(&mut self) -> io::Result<Vec<(Slot, u64)>> {
         if !self.writable {
-            // The owner may have removed a file and made another of the same name.
+            // The writer may have deleted a file and created another with the same name.
             self.files.clear();
         }
         let mut slots = Vec::new();
@@ -174,7 +175,7 @@ impl Disk for Directory {
     }
 
     fn sync(&mut self, slot: Slot) -> io::Result<()> {
-        // Only data ever changes: the file has had its size and its blocks since it was made.
+        // Syncing the data is enough, because the file's size and blocks never change after creation.
         self.open_file(slot)?.sync_data()
     }
 
@@ -182,7 +183,7 @@ impl Disk for Directory {
         let file = self.open_file(slot)?;
         file.sync_data()?;
         match fadvise(file, 0, None, Advice::DontNeed) {
-            // Some kernels are built without it.
+            // Some kernels are built without `fadvise`.
             Ok(()) | Err(Errno::NOSYS | Errno::OPNOTSUPP) => Ok(()),
             Err(error) => Err(error.into()),
         }

@@ -1,48 +1,50 @@
-//! The few file-system operations that the log needs.
+//! The file system operations that the WAL needs.
 //!
-//! A disk holds segments in numbered slots. All operations block, are complete when they return, and are never retried.
-//! `Directory` is the real disk. `SimDisk` in `tests/support` loses, tears and fails on demand.
-//!
-//! Not here: what the bytes mean.
+//! A `Disk` holds segments in numbered slots and does not interpret their bytes. All operations are blocking and are
+//! never retried. `Directory` is the real implementation. `SimDisk` in `tests/support` can lose writes, tear them and
+//! fail on demand.
 
 use std::io;
 
 use super::directory::NewSlot;
 
-/// A place for one segment: `00.seg`, `01.seg`, ...
+/// The number of a segment file: `00.seg`, `01.seg`, ... A slot is reused for many segments over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 #[display("{_0:02}")]
 pub struct Slot(pub u16);
 
-/// Where segments are kept.
+/// Storage for WAL segments.
 pub trait Disk {
     /// The slots that exist and their sizes in bytes, in order of their numbers.
     fn list(&mut self) -> io::Result<Vec<(Slot, u64)>>;
 
-    /// Makes the slot: `bytes` zeros, written block by block (not only reserved, so that overwriting needs no new extents), and
-    /// synced with its directory entry. Whatever happens, the slot then exists with its full size or not at all, so a short one
-    /// is certainly damaged. Without space it returns `StorageFull` (or `QuotaExceeded`) and leaves nothing behind.
+    /// Creates a slot of `bytes` zeros, and syncs it along with its directory entry. The zeros are really written, not
+    /// just reserved, so that overwriting them needs no new extents.
+    ///
+    /// Even after a crash, the slot either has its full size or does not exist, so a short slot must be damaged. On a
+    /// full disk this returns `StorageFull` or `QuotaExceeded` and leaves nothing behind.
     fn allocate(&mut self, slot: Slot, bytes: u64) -> io::Result<()>;
 
-    /// The same for another thread to do, so that this one can write meanwhile. `None`: this disk has only `allocate`.
+    /// Like `allocate`, but returns the work for another thread to do, so that this thread can keep writing. Returns
+    /// `None` if the disk only supports `allocate`.
     fn start(&mut self, _: Slot, _bytes: u64) -> Option<NewSlot> {
         None
     }
 
-    /// Fills `buffer` from `offset`. Past the end: `UnexpectedEof`.
+    /// Fills `buffer` from `offset`. Reading past the end fails with `UnexpectedEof`.
     fn read(&mut self, slot: Slot, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// Overwrites existing whole blocks. They are durable only after `sync`; until then any part of them may be.
+    /// Overwrites whole existing blocks. Until `sync` returns, a crash may preserve any part of the write.
     fn write(&mut self, slot: Slot, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes all writes to the slot durable. After an error the state of the disk is unknown: never call it again then.
+    /// Makes all writes to the slot durable. Never retry after an error, because the state of the disk is then unknown.
     fn sync(&mut self, slot: Slot) -> io::Result<()>;
 
-    /// Makes `read` return what is on the medium, rather than what an earlier process wrote and never synced (or failed to sync:
-    /// after a failed write-back Linux keeps showing the page as if it were on the disk).
+    /// Syncs the slot and drops its cached pages, so that `read` returns what is really on the disk. An earlier process
+    /// may have left unsynced writes, and after a failed write-back Linux keeps serving the page as if it were on disk.
     fn settle(&mut self, slot: Slot) -> io::Result<()>;
 
-    /// Tells whether the slot can be written to on a full disk. If not, a new slot replaces it when the log does not need it.
+    /// Returns whether the slot can be overwritten on a full disk. If not, it is replaced once the WAL releases it.
     fn is_overwritten_in_place(&self, _: Slot) -> bool {
         true
     }

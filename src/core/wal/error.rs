@@ -1,4 +1,4 @@
-//! What can be wrong with this board's log. Each error names the place and what to do.
+//! WAL errors. Each message says where the problem is and what to do.
 
 use std::io;
 
@@ -9,11 +9,11 @@ use super::{
     format::VERSION,
 };
 
-/// All errors except `Full` are final: the process must end, and nothing more may be acknowledged.
+/// A WAL failure. Every variant except `Full` is fatal: the process must exit without acknowledging anything more.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
-    /// There is no space for a segment, or to change one on a disk that copies on write. Nothing was written. The log works again
-    /// once there is space.
+    /// There is no space to create a segment, or to overwrite one on a copy-on-write file system. Nothing was written.
+    /// The WAL works again once there is space.
     #[error(
         "no space for the log: {directory} needs {needed_bytes} bytes more ({reason}): free space on this \
          board"
@@ -22,29 +22,29 @@ pub enum WalError {
     /// The disk failed. After a failed write or sync it is unknown what is durable, so it is never retried.
     #[error("{verb} {file} failed: {reason}: {}", io_advice(verb))]
     Io { verb: &'static str, file: String, reason: String },
-    /// Something that was durable has changed since.
+    /// Data that was already synced is corrupt.
     #[error(
         "the log is damaged: {file} at offset {offset}: {what}: a member of a cluster is removed and joins \
          again from its peers; a single board is offered `solder wal salvage DIR`"
     )]
     Damaged { file: String, offset: u64, what: String },
-    /// The log begins after the end of the store: the entries between them are lost.
+    /// The WAL starts after the store's last entry, so the entries in between are lost.
     #[error(
         "the log in {directory} begins after entry {begins_after}, the store ends at {applied}: what is \
          between is lost: a member of a cluster is removed and joins again from its peers; a single board \
          is restored from a snapshot"
     )]
     Gap { directory: String, begins_after: Index, applied: Index },
-    /// There is no log, but the store has applied entries: votes may be lost.
+    /// There is no WAL, but the store has applied entries. Votes may be lost.
     #[error(
         "there is no log in {directory}, but the store has applied entry {applied}: put the log back, or \
          remove this member and let it join again"
     )]
     Missing { directory: String, applied: Index },
-    /// The log was written by a newer build.
+    /// The WAL was written by a newer version of Solder.
     #[error("{file} has format {version}, this build knows up to {VERSION}: install the newer build")]
     Version { file: String, version: u32 },
-    /// The log belongs to another member or cluster.
+    /// The WAL belongs to another member or cluster.
     #[error(
         "{file} is the log of member {member} of cluster {cluster}: this data directory has been mixed up \
          with another"
@@ -64,7 +64,7 @@ impl WalError {
         WalError::Io { verb, file, reason: error.to_string() }
     }
 
-    /// An error of a write that may be retried if only the space was missing.
+    /// Converts a write error. A full disk becomes the retryable `Full`, and anything else becomes the fatal `Io`.
     pub(super) fn of_write<D: Disk>(disk: &D, slot: Slot, bytes: usize, error: &io::Error) -> WalError {
         if !is_full(error) {
             return WalError::io("writing", disk.file(slot), error);
@@ -73,7 +73,7 @@ impl WalError {
         WalError::Full { directory, needed_bytes: bytes as u64, reason }
     }
 
-    /// The same error after a part of several writes that belong together: now it is final.
+    /// Turns `Full` into a fatal error. This is for a multi-batch write that has already written some of its batches.
     pub(super) fn in_the_midst(self) -> WalError {
         match self {
             WalError::Full { directory, reason, .. } => {

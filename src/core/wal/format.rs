@@ -1,23 +1,23 @@
-//! Sizes and helpers that all parts of the format use.
+//! Constants and helpers for the WAL's on-disk format.
 
-/// The unit of writes. When a flash card writes a part of a block, it reads the rest first, and may lose the whole block when the
-/// power fails.
+/// The unit of writes. To write part of a block, a flash card has to rewrite all of it, and it may lose the whole block
+/// if the power fails.
 pub const BLOCK: u64 = 4096;
 
-/// The format of segments that this build begins.
+/// The format version of new segments.
 ///
-/// - 1: as drawn in `header`, `batch` and `record`, without `Record::Committed`.
-/// - 2: the same with that record. A build that knows only version 1 would take the record for damage, so it must refuse the
-///   segment.
+/// - 1: the layout shown in `header`, `batch` and `record`, without `Record::Committed`.
+/// - 2: adds `Record::Committed`. A reader that only supports format 1 would mistake that record for corruption, so it
+///   must reject the segment.
 pub const VERSION: u32 = 2;
 
-/// The oldest format that can be read. Old segments stay as they are, and the next write begins a new one.
+/// The oldest readable format. Old segments are left unchanged, and the next write starts a new segment.
 pub(super) const VERSION_MIN: u32 = 1;
 
-/// Both copies of the header are before the first batch.
+/// The offset of a segment's first batch, after the two copies of the header.
 pub const BATCHES_AT: u64 = 2 * BLOCK;
 
-/// A segment must have room for at least one batch.
+/// The minimum size of a segment: both header copies and one batch.
 pub(super) const SEGMENT_BLOCKS_MIN: u64 = 3;
 
 pub(super) fn u16_at(bytes: &[u8], at: usize) -> u16 {

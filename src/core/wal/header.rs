@@ -1,4 +1,4 @@
-//! The header of a segment, and its bytes. It is written twice, in block 0 and in block 1.
+//! The on-disk format of a segment header. The header is stored twice, in blocks 0 and 1.
 //!
 //! ```text
 //! all numbers little-endian
@@ -6,24 +6,25 @@
 //!   0  8  magic "SolderWl"
 //!   8  4  format version
 //!  12  4  crc of this block without this field            --- up to here the same in every version
-//!  16  8  sequence number: 1, 2, 3, ...: the life of a segment, not the file
+//!  16  8  sequence number: 1, 2, 3, ...; a reused file gets a new one
 //!  24  8  number of its first batch
 //!  32  8  cluster
 //!  40  8  member
 //!  48  8  preceding entry: index                          \
-//!  56  8  preceding entry: term                           |  for a reader, when all segments
-//!  64  8  hard state: term                                |  before this one are gone
+//!  56  8  preceding entry: term                           |  needed once all earlier
+//!  64  8  hard state: term                                |  segments have been reused
 //!  72  8  hard state: vote, 0 is none                     /
 //!  80  4  seed of the crc of all its batches, random
 //!  84  4  size of the segment
-//!  88  2  voters                                          \  the members when it was begun; ids beyond
+//!  88  2  voters                                          \  the members when the segment was started; ids beyond
 //!  90  2  learners                                        /  the 400th are not written
 //!  92  4  0
 //!  96  8n ids, voters first
 //!     ..  zeros
 //! ```
 //!
-//! The seed makes every check fail for remains of an earlier life of the file, and for anything that a client puts into a value.
+//! The random seed ensures that neither stale data from an earlier use of the file nor bytes that a client puts into a
+//! value can pass as a valid batch.
 
 use crate::types::{ClusterId, EntryId, HardState, Membership, NodeId, Term};
 
@@ -31,7 +32,8 @@ use super::format::{BLOCK, VERSION, VERSION_MIN, crc, u16_at, u32_at, u64_at};
 
 const MAGIC: &[u8; 8] = b"SolderWl";
 const IDS_AT: usize = 96;
-/// Far more than any real cluster has. The counts are exact, and they decide whether there is more than one voter.
+/// The maximum number of member ids in a header, far more than any real cluster has. The stored counts are exact
+/// regardless, and show whether there is more than one voter.
 const IDS_MAX: usize = 400;
 
 /// The header of a segment.
@@ -48,7 +50,7 @@ pub struct Header {
     pub hard_state: HardState,
     pub crc_seed: u32,
     pub segment_bytes: u32,
-    /// Voters and learners when the segment was begun.
+    /// The voters and learners when the segment was started.
     pub members: Membership,
 }
 
@@ -56,7 +58,7 @@ pub struct Header {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum HeaderCopy {
     Good(Header),
-    /// Complete, but of another format.
+    /// Intact, but in an unsupported format version.
     Version(u32),
     /// Zeros, torn, damaged, or cut off.
     Bad,

@@ -1,9 +1,9 @@
-//! Reads a whole log without opening it, even while another process writes it: for `solder wal`.
+//! Read-only inspection of a whole WAL, for `solder wal`. It works even while another process is writing.
 //!
-//! Memory is limited by the largest batch. Changes under the reader are not damage: a batch that seems broken is read again after
-//! a pause, and a segment with a changed header was reused, which its owner may do at any time.
+//! Concurrent writes must not be reported as corruption. A batch that looks broken is read again after a pause. A
+//! segment whose header has changed is reported as reused, which the writer may do at any time.
 //!
-//! Not here: anything that writes.
+//! Memory use is bounded by the largest batch.
 
 use crate::types::{Bugs, EntryId, HardState, Index, Membership, Payload};
 
@@ -19,14 +19,14 @@ use super::{
     survey::{Segment, Survey},
 };
 
-/// The parts of a log, in the order in which they are found.
+/// An item that the inspector reports. Items are reported in WAL order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found<'a> {
     Segment {
         file: String,
         header: &'a Header,
     },
-    /// One of the two copies of the segment's header is bad; opening repairs it.
+    /// One of the two copies of the segment's header is bad. Opening the WAL repairs it.
     HeaderCopy {
         file: String,
         offset: u64,
@@ -36,7 +36,7 @@ pub enum Found<'a> {
         header: &'a BatchHeader,
     },
     Record(&'a Record),
-    /// The owner of the log has begun to overwrite this segment.
+    /// The writer has started to overwrite this segment.
     Reused {
         file: String,
     },
@@ -47,36 +47,36 @@ pub enum Found<'a> {
     },
 }
 
-/// The state of a log.
+/// A summary of a WAL's contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     pub segments: u64,
     pub spares: u64,
     pub batches: u64,
     pub records: u64,
-    /// The entry before the first.
+    /// The entry that precedes the WAL's first entry.
     pub start: EntryId,
     pub last: EntryId,
     pub hard_state: HardState,
-    /// The newest committed entry that a batch names. (Only the store may still have it.)
+    /// The entry in the last commit mark. The entry itself may only be in the store by now.
     pub committed: EntryId,
-    /// As far as headers and entries tell.
+    /// The membership, as far as segment headers and entries reveal it.
     pub members: Membership,
     pub torn: Option<TornTail>,
 }
 
-/// Callbacks of a reader.
+/// Reads a WAL and reports its contents through callbacks.
 pub struct Inspector<'a> {
     pub found: &'a mut dyn FnMut(Found<'_>),
     /// Called before something is read again.
     pub pause: &'a mut dyn FnMut(),
 }
 
-/// How often an inconsistent list of segments is read again.
+/// The number of attempts to read a consistent list of segments.
 const SURVEYS_MAX: u32 = 3;
 
 impl Inspector<'_> {
-    /// Reads the whole log. Errors mean damage, or a disk that cannot be read.
+    /// Reads the whole WAL. Fails if it is corrupt or the disk is unreadable.
     pub fn inspect<D: Disk>(&mut self, disk: &mut D) -> Result<Summary, WalError> {
         let survey = self.survey(disk)?;
         let mut summary = Summary { spares: survey.spares.len() as u64, ..Summary::default() };
@@ -97,7 +97,7 @@ impl Inspector<'_> {
         }
     }
 
-    /// Reads these segments. If there is an error, the summary has what was read before it.
+    /// Reads the given segments. On an error, `summary` covers everything read up to that point.
     pub(super) fn chain<D: Disk>(
         &mut self,
         disk: &mut D,
@@ -131,7 +131,7 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// Tells whether the slot was reused since it was listed.
+    /// Returns whether the slot has been reused since it was listed.
     fn reused<D: Disk>(&mut self, disk: &mut D, segment: &Segment) -> bool {
         let same = |now: &Segment| now.slot == segment.slot && now.header == segment.header;
         self.survey(disk).is_ok_and(|survey| !survey.chain.iter().any(same))
@@ -150,8 +150,8 @@ impl Inspector<'_> {
         let mut mark: Option<Batch> = None;
         loop {
             let found = self.next(disk, &mut cursor, next);
-            // The real batch of this number may have replaced a noted mark. Then everything that was read after the mark is
-            // useless.
+            // Older versions wrote an unsynced commit mark where the next batch would go. If the real batch has since
+            // overwritten the mark, discard what was read after it and read again from there.
             if let Some(mark) = mark.take() {
                 let mut again = cursor.clone();
                 again.seek(mark.offset, mark.header.number);
@@ -182,7 +182,7 @@ impl Inspector<'_> {
         }
     }
 
-    /// The next batch. Anything else is read a second time before it is judged.
+    /// Reads the next batch. Anything that looks torn or corrupt is read a second time before it is reported.
     fn next<D: Disk>(
         &mut self,
         disk: &mut D,
@@ -247,7 +247,8 @@ impl Summary {
         }
     }
 
-    /// An approximation, good enough to tell one voter from several: entries that were replaced later count, too.
+    /// Applies an entry's membership change, even if the entry was later replaced. This approximation is good enough to
+    /// distinguish one voter from several.
     pub(super) fn members_after(&mut self, payload: &Payload) {
         if let Payload::Membership { change, .. } = payload
             && let Some(members) = self.members.with(*change)

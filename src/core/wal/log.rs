@@ -1,17 +1,17 @@
-//! The log that is being written.
+//! The WAL's write path.
 //!
 //! ```text
-//!   write  -- packs records into batches, goes on in the next segment where one does not fit
-//!   sync   -- makes them durable; only then may anything be written again
-//!   release, secure_room -- make segments spare that the store has taken over; one spare is always kept ready
+//!   write  -- packs records into batches, and starts the next segment when a batch does not fit
+//!   sync   -- makes the batches durable; required before the next write
+//!   release, secure_room -- recycle segments whose entries the store has flushed, and keep a spare one ready
 //! ```
 //!
 //! Invariants:
-//! - A batch is written only once the one before is durable. The header of a segment is durable before its first batch.
+//! - A batch is only written once the previous batch is durable. A segment's header is durable before its first batch.
 //! - After an error other than `Full`, every call fails: the state of the disk is unknown.
 //! - `Full` means that nothing was written.
 //!
-//! Not here: reading (`recovery`), threads, decisions.
+//! Opening and reading the WAL is in `recovery`.
 
 use crate::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Membership, NodeId};
 
@@ -29,17 +29,18 @@ use super::{
     survey::read,
 };
 
-/// A larger group of records is written as several batches, each synced before the next is written. This limits the copy that is
-/// held in memory. A single larger record is a batch by itself.
+/// The maximum size of a batch, which bounds the encoded copy in memory. A larger group of records is split into
+/// several batches, each synced before the next is written. A single larger record gets its own batch.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 
 /// Most records fit into this, so writing one allocates once.
 const RECORD_BYTES_USUAL: usize = 256;
 
-/// The settings of a log.
+/// The settings of a WAL.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The size of new segments, in whole blocks. Below `SEGMENT_BYTES_MIN` not every entry fits; that is only for tests.
+    /// The size of new segments, a multiple of the block size. Only tests may go below `SEGMENT_BYTES_MIN`, because
+    /// large entries would not fit.
     pub segment_bytes: u32,
     pub cluster: ClusterId,
     pub member: NodeId,
@@ -47,13 +48,13 @@ pub struct Options {
 }
 
 impl Options {
-    /// The default: large enough that changing segments is rare, and small enough for a small card.
+    /// The default segment size: large enough that segment switches are rare, and small enough for a small SD card.
     pub const SEGMENT_BYTES: u32 = 4 << 20;
     /// Holds any entry that a cluster accepts (`limits::COMMAND_BYTES_MAX`).
     pub const SEGMENT_BYTES_MIN: u32 = 2 << 20;
 }
 
-/// See the module.
+/// An open write-ahead log on the disk `D`.
 pub struct Wal<D> {
     disk: D,
     options: Options,
@@ -70,7 +71,7 @@ pub struct Wal<D> {
     failed: Option<WalError>,
 }
 
-/// A batch that is ready to be written, and the log's state after it.
+/// A batch that is ready to be written, and the WAL's state after it.
 struct Packed {
     payload: Vec<u8>,
     records: u32,
@@ -78,7 +79,7 @@ struct Packed {
     hard_state: HardState,
 }
 
-/// The end of a log that was just created or read.
+/// The end of a WAL that was just created or recovered, where writing continues.
 pub(super) struct Position {
     pub header: Header,
     pub end: u64,
@@ -88,10 +89,10 @@ pub(super) struct Position {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Opens the log on the disk, or creates one if there is none.
+    /// Opens the WAL on the disk, or creates one if there is none.
     ///
-    /// Everything that is returned is durable: what an earlier process wrote and did not sync is synced now, or gone. An
-    /// incomplete last batch is cut off, with a warning. Any other damage is an error, and then nothing was changed.
+    /// Everything returned is durable: data that an earlier process left unsynced has now been synced or is gone. A
+    /// torn last batch is discarded with a warning. Any other damage is an error and leaves the files unchanged.
     pub fn open(
         disk: D,
         options: Options,
@@ -124,7 +125,7 @@ impl<D: Disk> Wal<D> {
         Wal { disk, options, rng, ring, header, end, next_batch, last, hard_state, unsynced, failed }
     }
 
-    /// Makes the first segment of a new log.
+    /// Creates a new WAL with its first segment.
     pub(super) fn create(
         disk: D,
         options: Options,
@@ -154,16 +155,15 @@ impl<D: Disk> Wal<D> {
         Ok(wal)
     }
 
-    /// Appends records, in order, as one batch, or several if they are many. They are durable after the next `sync`. `members`
-    /// are the cluster's current ones; they are kept in the header if a segment begins here.
+    /// Appends records in order, as one batch or, if they are large, as several. They are durable after the next
+    /// `sync`. If a new segment starts, its header stores `members`, the cluster's current membership.
     ///
-    /// `Full`: nothing was written, and the same call may be repeated later. Must not be called while an earlier write is not
-    /// synced.
+    /// The previous write must have been synced. After `Full`, nothing was written and the call may be retried.
     pub fn write(&mut self, records: &[Record], members: &Membership) -> Result<(), WalError> {
         self.alive()?;
         assert!(!self.unsynced, "batch {} is written before the one before is durable", self.next_batch);
-        // A segment that an older build began must not get marks, since that build would not know them. So the next segment
-        // begins early. On a full disk, which may have no spare segment, the log goes on without marks.
+        // A format 1 segment must not get commit marks, because the version that started it cannot read them. Start a
+        // new segment early instead. If there is no spare segment, as on a full disk, write without marks.
         let is_old = self.header.version < VERSION;
         let is_renewed = is_old && self.ring.ready(self.options.segment_bytes) > 0;
         let batches = self.pack(records, !is_old || is_renewed);
@@ -184,8 +184,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Writes that this entry is committed into the place of the next batch, and does not sync it. Earlier builds did so, and their logs
-    /// must be read.
+    /// Writes an unsynced commit mark where the next batch will go. Older versions did this, and tests use it to check
+    /// that their WALs are still readable.
     #[cfg(feature = "testing")]
     pub fn note(&mut self, committed: EntryId) -> Result<(), WalError> {
         self.alive()?;
@@ -200,13 +200,13 @@ impl<D: Disk> Wal<D> {
                 .map_err(|error| WalError::of_write(&self.disk, slot, bytes.len(), &error))
         });
         match noted {
-            // The log can do without the mark.
+            // The mark is optional.
             Err(WalError::Full { .. }) => Ok(()),
             noted => self.keep(noted),
         }
     }
 
-    /// Makes everything durable that was written. Costs nothing if there is nothing new.
+    /// Makes all written batches durable. Does nothing if there are no new batches.
     pub fn sync(&mut self) -> Result<(), WalError> {
         self.alive()?;
         if self.unsynced {
@@ -217,35 +217,37 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// All entries up to `applied` are durable in the store: segments without later ones become spare.
+    /// Reports that all entries up to `applied` are durable in the store. Segments with no later entries become spare.
     ///
-    /// Without this call the log grows, up to `SLOTS_MAX` segments. The caller must limit what is not applied.
+    /// Without this call the WAL grows up to `SLOTS_MAX` segments. The caller must limit the unapplied entries.
     pub fn release(&mut self, applied: Index) {
         self.ring.release(applied);
     }
 
-    /// How many bytes can be written without a new segment. A batch needs whole blocks for its header and records.
+    /// The bytes that can be written without allocating a segment. Note that each batch is rounded up to whole blocks.
     pub fn room(&self) -> u64 {
         let spare = u64::from(self.options.segment_bytes) - BATCHES_AT;
         self.left() + self.ring.ready(self.options.segment_bytes) as u64 * spare
     }
 
-    /// Makes sure that there is a spare segment (`Full` if that is impossible now: retry later), and removes surplus ones. Costs
-    /// nothing if there is nothing to do. Call it after `sync`, when no request waits.
+    /// Ensures that there is a spare segment, and deletes surplus segments. On `Full`, retry later. This is free if
+    /// there is nothing to do. Call it after `sync`, when no request is waiting.
     pub fn secure_room(&mut self) -> Result<(), WalError> {
         self.alive()?;
         let secured = self.ring.tend(&mut self.disk, self.options.segment_bytes);
         self.keep(secured)
     }
 
-    /// The same without waiting for a new segment: fill what is returned on another thread, then call `made`.
+    /// Like `secure_room`, but does not wait for a new segment. Create the returned slot on another thread, then call
+    /// `made`.
     pub fn secure_room_ahead(&mut self) -> Result<Option<NewSlot>, WalError> {
         self.alive()?;
         let secured = self.ring.tend_ahead(&mut self.disk, self.options.segment_bytes);
         self.keep(secured)
     }
 
-    /// Takes over a segment that another thread was to fill. If it has failed, `secure_room` tells why.
+    /// Reports whether another thread has created the slot from `secure_room_ahead`. If it failed, `secure_room`
+    /// returns the reason.
     pub fn made(&mut self, is_there: bool) {
         self.ring.made(is_there, self.options.segment_bytes);
     }
@@ -264,7 +266,7 @@ impl<D: Disk> Wal<D> {
         self.failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Remembers a final error.
+    /// Remembers a fatal error, so that all later calls fail too.
     fn keep<T>(&mut self, result: Result<T, WalError>) -> Result<T, WalError> {
         result.inspect_err(|error| {
             if !matches!(error, WalError::Full { .. }) {
@@ -317,7 +319,7 @@ impl<D: Disk> Wal<D> {
         batches
     }
 
-    /// Makes sure that the segments for these batches are ready. The current one has `left` bytes.
+    /// Allocates enough spare segments for these batches, given that `left` bytes are free in the current segment.
     fn secure(&mut self, batches: &[Packed], mut left: u64) -> Result<(), WalError> {
         let mut segments = 0;
         for batch in batches {
@@ -353,7 +355,7 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// The next batch as whole blocks, and their place.
+    /// Encodes the next batch as whole blocks. Returns the slot, the offset and the bytes to write.
     fn place(&mut self, batch: &Packed) -> Result<(Slot, u64, Vec<u8>), WalError> {
         let slot = self.ring.current();
         let start = self.end / BLOCK * BLOCK;
@@ -369,7 +371,7 @@ impl<D: Disk> Wal<D> {
         Ok((slot, start, bytes))
     }
 
-    /// Goes on in the next segment. All earlier batches are durable, and so is the new header when this returns.
+    /// Starts the next segment. All earlier batches must be durable. The new header is durable when this returns.
     fn roll(&mut self, members: &Membership) -> Result<(), WalError> {
         assert!(!self.unsynced, "segment {} ends before it is durable", self.header.sequence);
         let slot = self.ring.take_spare(&mut self.disk, self.options.segment_bytes)?;
@@ -388,7 +390,7 @@ impl<D: Disk> Wal<D> {
         let block = header.encode();
         let copies = [&block[..], &block[..]].concat();
         if let Err(error) = self.disk.write(slot, 0, &copies) {
-            // A part of the header may be on the disk. It must stay true, so nothing more goes into the segment before.
+            // Part of the header may be on disk. It records where the current segment ends, so write no more there.
             self.end = self.header.segment_bytes.into();
             self.ring.give_back(slot, self.options.segment_bytes);
             return Err(WalError::of_write(&self.disk, slot, copies.len(), &error));

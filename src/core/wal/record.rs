@@ -1,4 +1,4 @@
-//! The records of the log, and their bytes.
+//! The WAL's record types and their encoding.
 //!
 //! ```text
 //! | 0             | 4 ..             |
@@ -16,20 +16,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{Entry, EntryId, HardState};
 
-/// One record of the log. The order of the variants is a format.
+/// One WAL record. The order of the variants is part of the on-disk format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
     /// Replaces the previous hard state.
     HardState(HardState),
-    /// All earlier entries are void. The log begins after this one, which the store holds.
+    /// Discards all earlier entries. The log restarts after this entry, which the store has.
     LogStart(EntryId),
-    /// Follows the previous entry, or replaces the one with its index and drops all after that.
+    /// Appends an entry. If its index already exists, it replaces that entry and drops all later ones.
     Entry(Entry),
-    /// This entry and all before it were known to be committed when the batch was written. Since version 2.
+    /// A commit mark: all entries up to this one were known to be committed when the batch was written. Since format 2.
     Committed(EntryId),
 }
 
-/// Bytes in front of each record.
+/// The size of a record's length prefix.
 const PREFIX_BYTES: usize = 4;
 
 impl Record {
@@ -43,7 +43,7 @@ impl Record {
     }
 }
 
-/// The records in a payload, in order. An error is the offset of bytes that are no record.
+/// Iterates over the records in a batch's payload. An error holds the offset of bytes that cannot be decoded.
 pub(super) struct Records<'a> {
     payload: &'a [u8],
     offset: usize,

@@ -1,7 +1,7 @@
-//! Opens a log: settles what is on the disk, reads it, cuts off a torn end, and goes on after it.
+//! Recovers the WAL at startup: syncs the files, replays them, discards a torn tail, and finds where to continue.
 //!
-//! Not here: guesses. One bad copy of a header is rewritten from the other, and an incomplete last batch is cut off. All other
-//! damage is an error.
+//! Recovery never guesses. It repairs one bad copy of a header from the other copy, and it discards an incomplete last
+//! batch. All other damage is an error.
 
 use std::fmt;
 
@@ -20,27 +20,27 @@ use super::{
     survey::{Segment, Survey, read},
 };
 
-/// What the store knows when the log is opened.
+/// The store's checkpoint, which tells recovery which entries are still needed.
 #[derive(Clone, Copy, Debug)]
 pub struct Known<'a> {
     /// The last entry that is durable in the store. Earlier ones are not needed.
     pub applied: Index,
-    /// The store is being filled from a peer, and may have less than what the log begins after.
+    /// The store is being copied from a peer, so it may end before the WAL starts.
     pub catching_up: bool,
     /// The members as of `applied`, for the header of a first segment.
     pub members: &'a Membership,
 }
 
-/// The content of the log.
+/// The state recovered from the WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     pub hard_state: HardState,
-    /// The entry before `entries`. If the log reaches that far, it is the entry at `Known::applied`, with its term in this log.
-    /// It is lower if the log ends before, and higher only while catching up.
+    /// The entry before `entries`. Normally this is the entry at `Known::applied`, with the term that it has in the
+    /// WAL. It is earlier if the WAL ends before that index, and later only while catching up.
     pub start: EntryId,
     /// The entries that the store does not have, without gaps.
     pub entries: Vec<Entry>,
-    /// The newest of them that is known to be committed. `None`: the log names none.
+    /// The newest of `entries` that a commit mark shows to be committed, if any.
     pub committed: Option<EntryId>,
     pub warning: Option<TornTail>,
     /// Headers with one bad copy, which has been rewritten.
@@ -54,7 +54,7 @@ impl Recovered {
     }
 }
 
-/// The last batch was incomplete and has been cut off. It held nothing acknowledged, unless the card lost synced data.
+/// An incomplete last batch that was discarded. It held nothing acknowledged, unless the disk lost synced data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     pub file: String,
@@ -65,7 +65,7 @@ pub struct TornTail {
     pub records: Option<u32>,
 }
 
-/// One of the two copies of a header was wrong, because the card is aging, or the power failed while it was written.
+/// A bad copy of a segment header, caused by a worn SD card or by a power failure during the write.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[display("one copy of a segment's header is not whole: {file} at offset {offset}")]
 pub struct RepairedHeader {
@@ -100,7 +100,7 @@ pub(super) fn recover<D: Disk>(
     settle(&mut disk)?;
     let survey = Survey::take(&mut disk)?;
     check_owner(&disk, &options, &survey)?;
-    // Size 0 fits no new segment, so these slots are not reused as they are.
+    // Treat copy-on-write slots as having size 0, so that they are replaced instead of reused.
     let bytes_if_fit = |slot, bytes| if disk.is_overwritten_in_place(slot) { bytes } else { 0 };
     let spares =
         survey.spares.iter().map(|spare| (spare.slot, bytes_if_fit(spare.slot, spare.bytes))).collect();
@@ -120,8 +120,8 @@ pub(super) fn recover<D: Disk>(
     Ok((wal, recovered(replay, warning, repaired)))
 }
 
-/// Reads a log that no process has open, and changes nothing. Returns what opening would, and the newest header. A torn end is
-/// skipped and stays. `None`: there is no log.
+/// Reads a WAL that no process has open, without modifying it. Returns the newest header and what `Wal::open` would
+/// recover, or `None` if there is no WAL. A torn tail is skipped but left in place.
 pub fn peek<D: Disk>(disk: &mut D, known: Known<'_>) -> Result<Option<(Header, Recovered)>, WalError> {
     let survey = Survey::take(disk)?;
     let Some(newest) = survey.chain.last() else { return Ok(None) };
@@ -138,7 +138,7 @@ fn recovered(replay: Replay, warning: Option<TornTail>, repaired: Vec<RepairedHe
     Recovered { hard_state, start, entries, committed, warning, repaired }
 }
 
-/// Data that an earlier process left to the kernel must be on the medium before it counts.
+/// Syncs all slots, so that recovery does not rely on data that an earlier process left in the page cache.
 fn settle<D: Disk>(disk: &mut D) -> Result<(), WalError> {
     let slots = disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
     for (slot, _) in slots {
@@ -156,8 +156,9 @@ fn check_owner<D: Disk>(disk: &D, options: &Options, survey: &Survey) -> Result<
     }
 }
 
-/// Some segment must begin at or before the end of the store. (Not always the oldest: a segment that was released and not yet
-/// reused may begin later than the next one, if entries were replaced in between.)
+/// Checks that there is no gap between the store and the WAL: some segment must start at or before the store's last
+/// entry. That need not be the oldest segment. A released segment that is not yet reused may start later than its
+/// successor, if entries were replaced in between.
 fn check_begin<D: Disk>(disk: &D, known: &Known<'_>, survey: &Survey) -> Result<(), WalError> {
     let begins = survey.chain.iter().map(|segment| segment.header.preceding.index);
     match begins.min() {
@@ -211,7 +212,7 @@ fn read_chain<D: Disk>(
     unreachable!("the last segment has no next")
 }
 
-/// A header's summary of the earlier segments must match what was read from them.
+/// Checks that a header's preceding entry and hard state match the end of the earlier segments.
 pub(super) fn check_header<D: Disk>(disk: &D, cursor: &Cursor<'_>, replay: &Replay) -> Result<(), WalError> {
     let header = &cursor.segment.header;
     if (header.preceding, header.hard_state) == (replay.last, replay.hard_state) {
@@ -241,7 +242,7 @@ fn read_segment<D: Disk>(
             Next::Nothing => None,
         };
         cursor.judge_end(disk, next)?;
-        // After a complete segment there may be remains of an earlier life.
+        // Only the last segment can have a torn tail. In other segments, such bytes are stale data.
         return Ok(torn.filter(|_| next.is_none()).map(|torn| TornTail::new(disk, cursor, &torn)));
     }
 }
@@ -266,8 +267,8 @@ fn read_batch<D: Disk>(
     Ok(())
 }
 
-/// Rewrites bad copies of headers, and overwrites a torn end, so that no later crash can combine its remains with what is written
-/// there next. If there is no room for that, the copies wait for another start, and nothing is written after the torn end.
+/// Rewrites bad header copies, and zeroes a torn tail so that a later crash cannot mix its remains with a new batch. If
+/// the disk is full, the headers are left for the next start, and nothing more is written to the torn segment.
 fn repair<D: Disk>(
     disk: &mut D,
     chain: &[Segment],
@@ -294,7 +295,7 @@ fn repair<D: Disk>(
     Ok(repaired)
 }
 
-/// Returns false if there is no room. Then nothing has changed.
+/// Writes and syncs `bytes`. Returns false, having changed nothing, if the disk is full.
 fn overwrite<D: Disk>(disk: &mut D, slot: Slot, offset: u64, bytes: &[u8]) -> Result<bool, WalError> {
     match disk.write(slot, offset, bytes) {
         Err(error) if is_full(&error) => return Ok(false),

@@ -1,14 +1,12 @@
-//! Combines the records of a log: the hard state, and the entries that the store does not have yet.
+//! Replays WAL records to rebuild the hard state and the entries that the store does not have yet. It does no I/O.
 //!
-//! Entries that the store has are not kept, so memory is limited by what is not applied yet, and not by the log.
-//!
-//! Not here: files.
+//! Entries that the store already has are dropped, so memory use depends on the unapplied entries, not on the WAL size.
 
 use crate::types::{Bug, Bugs, Entry, EntryId, HardState, Index};
 
 use super::record::Record;
 
-/// The state of the log so far.
+/// The state rebuilt from the records so far.
 #[derive(Clone, Debug)]
 pub(super) struct Replay {
     pub hard_state: HardState,
@@ -17,7 +15,7 @@ pub(super) struct Replay {
     pub entries: Vec<Entry>,
     /// The last entry according to the records.
     pub last: EntryId,
-    /// The marks of batches that name entries the store does not have, oldest first.
+    /// The commit marks for entries that the store does not have, oldest first.
     marks: Vec<EntryId>,
     applied: Index,
     bugs: Bugs,
@@ -41,9 +39,10 @@ impl Replay {
         Ok(())
     }
 
-    /// The last committed entry among those that are kept. A mark is ignored if its entry is missing or has another term: then it
-    /// was made for another log. (Later marks may name earlier entries: a member that is being filled by another one begins with
-    /// what its store has.)
+    /// The last of the kept entries that is known to be committed.
+    ///
+    /// A mark whose entry is missing or has a different term belongs to a replaced log and is ignored. Marks are not
+    /// always ascending, because a member that copies another member's store restarts from what its own store has.
     pub(super) fn committed(&self) -> Option<EntryId> {
         if self.bugs.has(Bug::MarksIgnored) {
             return None;
@@ -57,14 +56,14 @@ impl Replay {
         entry.is_some_and(|entry| entry.id == id)
     }
 
-    /// Keeps at most one mark a batch, and only of batches with entries that are kept.
+    /// Records a commit mark, unless it is a repeat or the store has its entry. A batch contributes at most one mark.
     fn mark(&mut self, id: EntryId) {
         if id.index > self.applied && self.marks.last() != Some(&id) {
             self.marks.push(id);
         }
     }
 
-    /// The log ends where the store does, or before, so none of it is needed.
+    /// Drops all entries so far. Call it when the store already has all of them.
     pub(super) fn forget(&mut self) {
         self.restart(self.last);
     }
@@ -81,8 +80,8 @@ impl Replay {
             return Err(format!("entry {id} follows entry {}", self.last));
         }
         if id.index <= self.start.index || id.index <= self.applied {
-            // The store has this entry and all before it. (Or the store is being filled from a peer, and the log goes on before
-            // the start of its oldest segment; then what is kept begins after this entry.)
+            // The store has this entry and all before it. Or the store is being copied from a peer, and this entry lies
+            // before the start of the oldest segment. Either way, keep only the entries after it.
             self.restart(id);
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Keeps track of the slots: the segments of the log, oldest first, and the spare ones.
+//! Tracks which slots hold live segments, oldest first, and which slots are spare.
 //!
 //! ```text
 //!   spares: [ 03 ]      live: [ 00, 01, 02 ]
@@ -6,8 +6,8 @@
 //!   release moves the oldest live ones to the end of the spares
 //! ```
 //!
-//! Spare segments still hold the data of their last life. They are reused and removed from the oldest life on, so that a crash
-//! always leaves a chain without gaps.
+//! Spare slots still hold their old segments. They are reused or deleted oldest first, so that a crash always leaves a
+//! chain of segments without gaps.
 
 use std::{
     collections::VecDeque,
@@ -22,19 +22,19 @@ use super::{
     error::{WalError, is_full},
 };
 
-/// The spare segments that are always kept: one for the next change of segments, and one so that a store that lags a little does not
-/// force an allocation at every second change.
+/// The number of spare segments that are never deleted as surplus. One is for the next segment switch. The other keeps
+/// a slightly lagging store from forcing an allocation at every second switch.
 const SPARES_MIN: usize = 2;
 
-/// The most spare segments. As many are kept as the last flush has released, since the changes before the next one need about as many.
-/// Filling new ones instead would write everything twice.
+/// The maximum number of spare segments. The ring keeps as many as the last flush released, because it will need about
+/// as many before the next flush. Allocating new segments instead would write everything twice.
 pub const SPARES_MAX: usize = 8;
 
-/// The most segments, including spare ones. With the default size this is 1 GiB of log that the store has not taken over. The
-/// caller's limits on unapplied data end that long before. Beyond it the log is `Full`.
+/// The maximum number of segments, including spares. Beyond it, the WAL returns `Full`. At the default size this is 1
+/// GiB of unflushed entries, far above the caller's limits on unapplied data.
 pub const SLOTS_MAX: u16 = 256;
 
-/// A segment of the log.
+/// A segment that is in use.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Live {
     pub slot: Slot,
@@ -43,15 +43,15 @@ pub(super) struct Live {
     pub bytes: u64,
 }
 
-/// See the module.
+/// The live and spare slots of a WAL.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     live: VecDeque<Live>,
-    /// With their sizes, which differ from those of new segments after a change of settings.
+    /// The spare slots and their sizes. A size can differ from that of new segments after a settings change.
     spares: VecDeque<(Slot, u64)>,
     /// How many spare segments are kept.
     kept: usize,
-    /// A slot that another thread is making.
+    /// A slot that another thread is creating.
     new: Option<Slot>,
 }
 
@@ -73,7 +73,7 @@ impl Ring {
         self.spares.len()
     }
 
-    /// The number of spares that can be used as they are.
+    /// The number of spares that have the right size.
     pub(super) fn ready(&self, segment_bytes: u32) -> usize {
         self.spares.iter().filter(|(_, bytes)| *bytes == u64::from(segment_bytes)).count()
     }
@@ -82,8 +82,8 @@ impl Ring {
         self.live.push_back(live);
     }
 
-    /// Segments before one that begins after an applied entry are not needed: every later entry that is still in the log was
-    /// written after them.
+    /// Releases all segments before the newest one whose preceding entry is applied. They are not needed, because every
+    /// later entry that is still in the log was written after them.
     pub(super) fn release(&mut self, applied: Index) {
         let keep = self.live.iter().rposition(|live| live.preceding <= applied).unwrap_or(0);
         if keep > 0 {
@@ -104,7 +104,7 @@ impl Ring {
         }
     }
 
-    /// The segment could not be begun, so it is the next to be tried.
+    /// Returns a slot whose segment could not be started, so that it is tried first next time.
     pub(super) fn give_back(&mut self, slot: Slot, segment_bytes: u32) {
         self.spares.push_front((slot, segment_bytes.into()));
     }
@@ -118,7 +118,7 @@ impl Ring {
         Ok(())
     }
 
-    /// The same, but another thread makes the spare segment if the disk allows that.
+    /// Like `tend`, but leaves creating the spare segment to another thread if the disk supports that.
     pub(super) fn tend_ahead<D: Disk>(
         &mut self,
         disk: &mut D,
@@ -137,7 +137,7 @@ impl Ring {
         Ok(started)
     }
 
-    /// The other thread has made the slot, or has failed to.
+    /// Records whether the other thread has created the slot.
     pub(super) fn made(&mut self, is_there: bool, segment_bytes: u32) {
         if let Some(slot) = self.new.take()
             && is_there
@@ -162,7 +162,7 @@ impl Ring {
             None => Err(Error::new(ErrorKind::StorageFull, format!("{SLOTS_MAX} segments are in use"))),
         };
         match allocated {
-            // It holds no data of an earlier life, so it is used first.
+            // A new slot holds no old segment, so it is used first.
             Ok(slot) => self.spares.push_front((slot, bytes)),
             Err(error) if is_full(&error) => {
                 let (directory, reason) = (disk.directory(), error.to_string());

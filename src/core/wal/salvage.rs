@@ -1,15 +1,16 @@
-//! For a single board with a damaged log: gives up everything from the damage on, if the user decides so.
+//! Salvages the damaged WAL of a single board by discarding everything from the damage on. The user must decide to do
+//! this.
 //!
 //! ```text
 //!   | batch 17 | batch 18 | (damage) | batch 20 | batch 21 |     segment 4 ..
-//!   kept                  ^ given up from here                   removed
+//!   kept                  ^ discarded from here                  deleted
 //! ```
 //!
-//! Data after the damage cannot be kept, because the entries before it are missing. Everything there that can still be read is
-//! reported first, and again when it is given up. This goes from the end of the log backwards, so that a crash in between leaves
-//! a log that is refused as before, or is finished.
+//! Data after the damage cannot be kept, because the entries before it are missing. Whatever is still readable there is
+//! reported in advance, and again when it is discarded.
 //!
-//! Not here: the decision.
+//! The WAL is truncated from the end backwards. After a crash, it is therefore either still rejected as damaged, or
+//! completely salvaged.
 
 use std::io;
 
@@ -26,11 +27,11 @@ use super::{
     survey::{READ_BYTES, Readable, Segment, read, wrong_size},
 };
 
-/// What would be done to a damaged log.
+/// The changes that would salvage a damaged WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub damage: WalError,
-    /// The log as it will be. The members are those of the whole log, as far as it can be read.
+    /// A summary of the WAL after salvaging. Its members come from the whole WAL, as far as that is readable.
     pub kept: Summary,
     /// The parts to fill with zeros: the end of the last segment that is kept, and the missing ends of truncated files.
     zeros: Vec<Zeros>,
@@ -46,7 +47,8 @@ struct Zeros {
 }
 
 impl Plan {
-    /// Checks the log; `None` if it is undamaged. Reports what would be given up, as far as it can be read.
+    /// Checks the WAL, and returns `None` if it is undamaged. Passes everything readable that would be discarded to
+    /// `given_up`.
     pub fn make<D: Disk>(
         disk: &mut D,
         given_up: &mut dyn FnMut(Found<'_>),
@@ -182,7 +184,7 @@ fn tell<D: Disk>(
 struct Padded<'a, D>(&'a mut D);
 
 impl<D: Disk> Padded<'_, D> {
-    /// The size that the segment's header names.
+    /// The segment's size according to its header, or `bytes` if that is larger or there is no valid header.
     fn size(&mut self, slot: Slot, bytes: u64) -> io::Result<u64> {
         for copy in 0..bytes.min(BATCHES_AT) / BLOCK {
             let mut block = [0; BLOCK as usize];

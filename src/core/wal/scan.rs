@@ -1,16 +1,16 @@
-//! Reads and checks the batches of the chain, in order, and decides where the log ends.
+//! Reads and verifies a segment's batches in order, and distinguishes the end of the WAL from corruption.
 //!
 //! ```text
 //!   | batch 17 | batch 18 | anything but batch 19 | ...
 //!                          ^
-//!        no later batch behind it: batch 19 was never synced, or never written, so the log ends here
-//!        a later batch, or a later segment: batch 19 had been synced, so this is damage
+//!        no later batch follows: batch 19 was never synced, or never written, so the WAL ends here
+//!        a later batch or segment follows: batch 19 had been synced, so it is corrupt
 //! ```
 //!
-//! A later batch is written only after the sync of the one before. So even its header alone proves that the earlier one was
-//! durable.
+//! A batch is only written after the previous batch is synced, so even its header alone proves that the previous batch
+//! was durable.
 //!
-//! Not here: anything that writes, or what records mean.
+//! This module only reads. Interpreting the records is left to `replay`.
 
 use crate::types::{Bug, Bugs};
 
@@ -31,7 +31,7 @@ pub(super) struct Cursor<'a> {
     pub offset: u64,
     /// The number of the next batch.
     pub number: u64,
-    /// The previous batch holds only a mark.
+    /// The previous batch holds only a commit mark.
     is_behind_mark: bool,
     bugs: Bugs,
 }
@@ -44,13 +44,13 @@ pub(super) struct Batch {
     pub payload: Vec<u8>,
 }
 
-/// The data at the place where the next batch would begin.
+/// What the cursor finds where the next batch should start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     Batch(Batch),
     /// An incomplete batch with the expected number.
     Torn(Torn),
-    /// There is nothing of the expected batch.
+    /// There is no trace of the expected batch.
     Nothing,
 }
 
@@ -62,13 +62,13 @@ pub(super) struct Torn {
 }
 
 impl Batch {
-    /// An error for a batch with a good checksum and impossible content: its writer was faulty, or newer.
+    /// Builds the error for a batch with a valid checksum but invalid content. Its writer had a bug or was newer.
     pub(super) fn damage<D: Disk>(&self, disk: &D, cursor: &Cursor<'_>, what: &str) -> WalError {
         let (file, offset) = (disk.file(cursor.segment.slot), self.offset);
         WalError::Damaged { file, offset, what: format!("batch {} is whole, but {what}", self.header.number) }
     }
 
-    /// Tells whether the batch holds only a mark.
+    /// Returns whether the batch holds only a commit mark.
     pub(super) fn is_mark(&self) -> bool {
         let only = Records::new(&self.payload).next().filter(|_| self.header.records == 1);
         matches!(only, Some(Ok(Record::Committed(_))))
@@ -90,7 +90,7 @@ impl<'a> Cursor<'a> {
         Cursor { segment, offset, number, is_behind_mark: false, bugs }
     }
 
-    /// Moves to the place where the batch with this number begins, or where a search begins (number 0).
+    /// Moves to `offset` and expects batch `number` there. Pass number 0 to search for any batch with `later_batch`.
     pub(super) fn seek(&mut self, offset: u64, number: u64) {
         (self.offset, self.number, self.is_behind_mark) = (offset, number, false);
     }
@@ -133,7 +133,7 @@ impl<'a> Cursor<'a> {
         (header.sequence, header.number) == (self.segment.header.sequence, self.number)
     }
 
-    /// The first later batch than the expected one, by its header alone: `(offset, number)`.
+    /// Searches for the first batch header with a higher number than expected. Returns its `(offset, number)`.
     pub(super) fn later_batch<D: Disk>(&self, disk: &mut D) -> Result<Option<(u64, u64)>, WalError> {
         let (size, step) = (u64::from(self.segment.header.segment_bytes), step(self.bugs));
         let mut offset = self.offset;
@@ -154,11 +154,12 @@ impl<'a> Cursor<'a> {
         header.sequence == self.segment.header.sequence && header.number > self.number
     }
 
-    /// Checks the end of a segment that is followed by `next`, or is the last. `Ok` if the log may end here.
+    /// Checks that the segment may end at the cursor. `next` is the following segment, or `None` for the last one.
     pub(super) fn judge_end<D: Disk>(&self, disk: &mut D, next: Option<&Segment>) -> Result<(), WalError> {
         let later = match next {
             Some(next) if next.header.first_batch == self.number => return Ok(()),
-            // The mark that was noted here had the number of the next batch, which was written to the next segment.
+            // An older version's unsynced commit mark shares its number with the next batch, which went to the next
+            // segment.
             Some(next)
                 if self.is_behind_mark && next.header.first_batch.checked_add(1) == Some(self.number) =>
             {

@@ -1,15 +1,15 @@
-//! Finds out from the headers alone which slots hold the log, in which order, and which are spare.
+//! Reads the segment headers to find out which slots hold the WAL, in which order, and which slots are spare.
 //!
 //! ```text
 //!   slot 02      slot 00      slot 03      slot 01
 //!   seq 7   ->   seq 8   ->   seq 9        (spare)      a chain without gaps; the last may still grow
 //! ```
 //!
-//! Slots are reused from the oldest on, so the end of the chain always remains. A slot without a readable header is spare only if
-//! it has no batch that can belong to the chain or follow it. Headers are synced before the first batch of their segment, so
-//! behind a torn header there are only zeros and an earlier life.
+//! The *chain* is the sequence of segments that make up the WAL. Slots are reused oldest first, so its newest segments
+//! always remain.
 //!
-//! Not here: anything that writes.
+//! A slot without a readable header only counts as spare if none of its batches could belong to the chain or follow it.
+//! A header is synced before its segment's first batch, so a torn header can only be followed by zeros or stale data.
 
 use crate::types::{ClusterId, NodeId};
 
@@ -33,12 +33,12 @@ pub(super) struct Segment {
     pub stale_copy: Option<u64>,
 }
 
-/// A slot without a part of the chain.
+/// A slot without a valid segment header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Spare {
     pub slot: Slot,
     pub bytes: u64,
-    /// The newest life that its blocks claim.
+    /// The highest segment sequence that any batch header in the slot claims.
     claims: Option<u64>,
 }
 
@@ -66,7 +66,7 @@ impl Survey {
         Ok(survey)
     }
 
-    /// The owner of this log. `None` if there is no log.
+    /// The cluster and member that own this WAL, or `None` if there is no WAL.
     pub(super) fn owner(&self) -> Option<(ClusterId, NodeId)> {
         self.chain.last().map(|segment| (segment.header.cluster, segment.header.member))
     }
@@ -106,12 +106,12 @@ impl Survey {
     }
 }
 
-/// The readable parts of a damaged log, for `salvage`.
+/// The readable parts of a damaged WAL, for `salvage`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Readable {
-    /// From the oldest segment on, up to a missing one.
+    /// The consecutive segments from the oldest one up to the first gap.
     pub(super) chain: Vec<Segment>,
-    /// The segments after that.
+    /// The segments after the gap.
     pub(super) rest: Vec<Segment>,
     /// Slots that hold a segment without a readable header.
     pub(super) headless: Vec<Slot>,
@@ -172,8 +172,8 @@ fn look<D: Disk>(disk: &mut D, slot: Slot, bytes: u64) -> Result<Found, WalError
     Ok(Found::Segment(segment))
 }
 
-/// The newer of the two copies is the header. The other one is damaged, or belongs to the previous life if the power failed
-/// between them.
+/// Picks the newer valid copy as the header. If the other copy differs, it is either damaged, or left from the slot's
+/// previous segment because the power failed between the two writes.
 fn segment(slot: Slot, copies: [HeaderCopy; 2]) -> Option<Segment> {
     let [one, two] = copies;
     let (header, stale_copy) = match (one, two) {

@@ -1,4 +1,4 @@
-//! The log as text: one line for each record, and comments with their places.
+//! Formats a WAL as text: one line per record, plus comment lines that give file positions.
 //!
 //! ```text
 //! # segment 1 in wal/00.seg: after 0@0, term 0, no vote, voters 1; batches from 1
@@ -19,9 +19,9 @@ use crate::types::{
 
 use super::{inspect::Found, record::Record};
 
-/// The most bytes of a key or value that are shown.
+/// The maximum number of bytes shown of a key or value.
 const TEXT_BYTES_MAX: usize = 48;
-/// The most operations of a transaction's branch that are shown.
+/// The maximum number of operations shown of a transaction's branch.
 const OPS_MAX: usize = 8;
 
 impl fmt::Display for Found<'_> {
@@ -134,7 +134,7 @@ fn command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
     }
 }
 
-/// Without the hashes of passwords.
+/// Formats an auth change, omitting password hashes.
 fn auth(f: &mut fmt::Formatter<'_>, change: &AuthChange) -> fmt::Result {
     match change {
         AuthChange::Enable => f.write_str("auth-enable"),
