@@ -1,4 +1,5 @@
-//! The task that serves this board's services: checks them, publishes what has changed, and tells by which names they are found.
+//! The task that manages this board's services. It runs their health checks, publishes changes to the cluster, and
+//! provides their names for multicast DNS.
 //!
 //! ```text
 //!   settings, services.toml, requests --> services --checks--> Health --> Publisher    keys on a lease
@@ -37,28 +38,31 @@ use crate::{
     signal::{Job, moment, returning},
 };
 
-/// More would take a small board's memory, and its clients' timeout.
+/// More services would use up a small board's memory and its clients' timeouts.
 const SERVICES_MAX: usize = 100;
 
-/// This board may get another address.
+/// How often to reread this board's addresses, which may change.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
+/// A service on this board, with the state of its health check.
 struct Served {
     service: Service,
     health: Health,
     next: Duration,
     checking: Option<Job<Result<(), String>>>,
-    /// A heartbeat has come since the last look.
+    /// A heartbeat has arrived since the last check.
     has_passed: bool,
-    /// Since when it is not healthy. It stays the same text, because each new one would be written to all cards.
+    /// When the service became unhealthy. It stays fixed while the service is failing, because every change would be
+    /// written to all boards' disks.
     since: String,
 }
 
 enum Event {
     Asked(Request),
     Checked(String, Result<(), String>),
+    /// The cluster has gained or lost its leader.
     Majority,
-    /// A moment has come, or the publisher has done something.
+    /// A timer has expired, or the publisher has finished an operation.
     Due,
     Gone,
 }
@@ -69,7 +73,7 @@ struct Agent {
     place: Place,
     begun: Instant,
     all: BTreeMap<String, Served>,
-    /// Those that were added by requests, as they were described.
+    /// The services that were added by requests, in the form stored in `services.toml`.
     described: Described,
     own: Option<IpAddr>,
     networks: Vec<Network>,
@@ -80,7 +84,7 @@ struct Agent {
     names: Rc<OwnNames>,
 }
 
-/// Runs until the member ends. Without services it only waits for requests.
+/// Runs the agent until the member stops. Without services, it only waits for requests.
 pub async fn run(
     cluster: Cluster,
     settings: Settings,
@@ -119,7 +123,7 @@ impl Agent {
         let next =
             self.now() + if service.check == Check::Heartbeat { service.interval } else { Duration::ZERO };
         let mut health = Health::new(service.failures);
-        // What has just introduced itself is alive.
+        // A service with a heartbeat check or no check starts out healthy, since it has just been registered.
         if matches!(service.check, Check::Off | Check::Heartbeat) {
             health.seen(next, Ok(()));
         }
@@ -136,7 +140,7 @@ impl Agent {
         });
         for (name, pairs) in described {
             match Service::read(&pairs, false) {
-                // The settings count more.
+                // The config file takes precedence.
                 Ok(_) if self.all.contains_key(&name) => {}
                 Ok(service) => {
                     self.add(name.clone(), service);
@@ -158,7 +162,7 @@ impl Agent {
             match self.next(&requests).await {
                 Event::Asked(request) => {
                     let done = self.carry_out(&request).await;
-                    // A client that has gone needs no answer.
+                    // The client may have disconnected.
                     let _ = request.answer.try_send(done);
                 }
                 Event::Checked(name, result) => self.seen(&name, now.max(self.now()), result),
@@ -178,7 +182,7 @@ impl Agent {
             return asked.await;
         }
         let checks = self.all.values().filter(|served| served.checking.is_none()).map(|served| served.next);
-        // The last service may have been removed, and only its key waits for the majority.
+        // There may be no services left, with only a key deletion still waiting for quorum.
         let look = (!self.all.is_empty()).then_some(self.looked + LOOK_EVERY);
         let due = checks.chain(look).min().map(|due| self.begun + due);
         let publish = self.publisher.due(&self.values).filter(|_| self.has_leader);
@@ -204,7 +208,7 @@ impl Agent {
     fn start_checks(&mut self) {
         let now = self.now();
         if !self.all.is_empty() && (self.own.is_none() || now >= self.looked + LOOK_EVERY) {
-            // Without a network, programs of this board still find each other.
+            // Fall back to localhost, so that programs on this board find each other without a network.
             let own = address_outward().unwrap_or(Ipv4Addr::LOCALHOST.into());
             (self.own, self.networks, self.looked) = (Some(own), networks(), now);
         }
@@ -229,12 +233,12 @@ impl Agent {
         let was = served.health.state.clone();
         served.health.seen(now, result);
         served.note(&was);
-        // After a failure the next check comes soon.
+        // Recheck sooner after a failure.
         served.next = served.next.min(now + served.health.pause(served.service.interval));
         tell(name, &was, &served.health.state);
     }
 
-    /// Brings the keys and names into line with what is known.
+    /// Recomputes the values to publish and the multicast DNS names from the services' health.
     fn update(&mut self) {
         let (mut values, mut names) = (Values::new(), BTreeSet::new());
         for (name, Served { service, health, since, .. }) in &self.all {
@@ -251,7 +255,7 @@ impl Agent {
             let mut instance = Instance { healthy, error, since: since.clone(), ..service.instance.clone() };
             if instance.addresses.is_empty() {
                 instance.addresses = self.addresses();
-                // A service elsewhere is not found by this board's address.
+                // Only announce services that use this board's addresses, not those on other machines.
                 if instance.healthy {
                     names.insert(name.clone());
                 }
@@ -264,7 +268,7 @@ impl Agent {
         self.names.set(names, self.networks.clone());
     }
 
-    /// This board's addresses in its networks, first the one that most machines reach.
+    /// This board's addresses, starting with the one that most machines can reach.
     fn addresses(&self) -> Vec<IpAddr> {
         let others = self.networks.iter().map(|network| network.address);
         let others = others.filter(|address| Some(*address) != self.own);
@@ -297,7 +301,7 @@ impl Agent {
                 }
                 return Ok(());
             }
-            // The next check would say otherwise.
+            // The next check would override the reported state.
             Wish::Pass | Wish::Fail(_) if served.service.check != Check::Heartbeat => {
                 return Err(Denied::Wrong(format!(
                     "this board checks {name} itself: only a service with the check 'heartbeat' says how it is"
@@ -326,7 +330,7 @@ impl Agent {
                 return Err(Denied::Wrong(format!("{name} is in this board's settings: change it there")));
             }
             Some(known) if known.service == service => return Ok(()),
-            // It would be gone once the command ends.
+            // A temporary service must not replace a permanent one, which would be lost when the command exits.
             Some(known) if service.is_temporary && !known.service.is_temporary => {
                 return Err(Denied::Wrong(format!(
                     "this board serves {name} already: use another name, or remove it with `solder service rm {name}`"
@@ -356,7 +360,7 @@ impl Agent {
 }
 
 impl Served {
-    /// Its state may be another one than before.
+    /// Updates `since` after a possible change of the health state from `was`.
     fn note(&mut self, was: &State) {
         match (was, &self.health.state) {
             (State::Failing(_), State::Failing(_)) => {}

@@ -1,6 +1,7 @@
-//! Publishes the healthy services of this board by multicast DNS: `web.local` leads to every board that serves `web`.
+//! Announces this board's healthy services by multicast DNS: `web.local` resolves to every board that serves `web`.
 //!
-//! Each board publishes its own addresses, so this works without a leader. A name that another machine uses already is left to it.
+//! Each board announces its own addresses, so this works without a leader. A name that another machine already uses is
+//! not announced.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,31 +22,32 @@ use crate::{
     types::KeyRange,
 };
 
-/// A name may become free. And a board that has just begun to serve the same may not be known here yet.
+/// How often to recheck a conflicting name. The name may become free, or its owner may be a board that has just started
+/// the same service and is not in this board's store yet.
 const AGAIN_AFTER: Duration = Duration::from_secs(20);
 
-/// Each lookup has its own sockets.
+/// The maximum number of concurrent lookups. Each needs its own sockets.
 const LOOKUPS_MAX: usize = 8;
 
 /// The names of this board's healthy services. [announce] publishes those that no other host has taken.
 pub type OwnNames = SharedNames;
 
-/// Publishes as long as it is polled.
+/// Announces the names for as long as the future is polled.
 pub async fn announce(cluster: Cluster, own: &OwnNames) {
     let published = SharedNames::default();
     or(decide(&cluster, own, &published), mdns::publish_names(&published)).await;
 }
 
-/// Lets those names be published that no other machine has.
+/// Copies the names from `own` to `published`, except for those that another machine uses.
 async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
     let mut free = BTreeSet::new();
-    // With the address of the machine that has them.
+    // Each conflicting name, with the machine that uses it.
     let mut taken: BTreeMap<String, String> = BTreeMap::new();
     loop {
         let wanted = own.wanted();
         free.retain(|name| wanted.names.contains(name));
         taken.retain(|name, _| wanted.names.contains(name));
-        // What is known to be free goes out first: a service that has recovered is found at once.
+        // Publish the names known to be free first, so that a recovered service can be found immediately.
         published.set(names_of(&free), wanted.networks.clone());
         let mut has_conflict = false;
         let unchecked: Vec<String> = wanted.names.difference(&free).cloned().collect();
@@ -86,7 +88,7 @@ async fn owners<'a>(cluster: &Cluster, names: &'a [String]) -> Vec<(&'a String, 
     owners
 }
 
-/// The machine that has this name already, if it does not serve the same service.
+/// Returns the machine that already uses this name, unless it is an instance of the same service.
 async fn owner(cluster: &Cluster, name: &str) -> Option<String> {
     if let Some(board) = cluster.named_members().values().find(|board| label(board) == name) {
         return Some(format!("the board {board}"));

@@ -1,6 +1,7 @@
-//! This board's own copy of all instances, for questions that come often. It is made when the first one comes.
+//! An in-memory cache of all service instances, for frequent lookups. It is loaded at the first lookup.
 //!
-//! A board that is not current does not learn that instances have failed. So it probes them, and returns only those that respond.
+//! A board that is not receiving the cluster's changes does not learn when instances fail. In that case it probes the
+//! instances itself, and returns only those that respond.
 
 use std::{
     cell::{Cell, RefCell},
@@ -24,25 +25,25 @@ use crate::{
     types::{Error, KeyRange, NodeId},
 };
 
-/// The pause after an error. Until then each question reads the store.
+/// The delay before reloading the cache after an error. Until then, every lookup reads the store.
 const RETRY: Duration = Duration::from_secs(30);
 
-/// A hundred boards with forty services each. Any client can write more, which this board then does not hold in memory.
+/// Enough for a hundred boards with forty services each. Any client can write more, which disables the cache.
 const INSTANCES_MAX: usize = 4000;
 
-/// The most instances that are tried for one question.
+/// The maximum number of instances probed for one lookup.
 const TRIED_MAX: usize = 100;
 
-/// In a local network an instance answers at once. A program that asks DNS waits for longer than this.
+/// The probe timeout. Instances on a local network respond much sooner, and DNS clients wait longer than this.
 const ANSWER: Duration = Duration::from_millis(500);
 
-/// How long the result of a try counts.
+/// How long a probe result is cached.
 const TRIED: Duration = Duration::from_secs(5);
 
-/// By service and board.
+/// Instances by service and board.
 type Services = BTreeMap<String, BTreeMap<Rc<str>, Rc<Instance>>>;
 
-/// By service and board, as `GET /services` returns them.
+/// Instances by service and board, as `GET /services` returns them.
 pub type Listing = BTreeMap<String, BTreeMap<String, Instance>>;
 
 pub struct Catalogue {
@@ -50,11 +51,11 @@ pub struct Catalogue {
     services: RefCell<Services>,
     is_loaded: Cell<bool>,
     wanted: Signal,
-    /// Which places have answered, while there is no leader.
+    /// The time and result of recent probes, by address. Only used while this board is not current.
     tried: RefCell<BTreeMap<SocketAddr, (Instant, bool)>>,
 }
 
-/// A service on one board.
+/// A lookup result: one instance of a service, and the board that it runs on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     pub board: Rc<str>,
@@ -72,7 +73,7 @@ impl Catalogue {
         }
     }
 
-    /// Keeps the copy up to date as long as it is polled.
+    /// Keeps the cache up to date for as long as the future is polled.
     pub async fn follow(&self) {
         self.wanted.raised().await;
         loop {
@@ -100,7 +101,7 @@ impl Catalogue {
         }
     }
 
-    /// All instances of a service, failing ones, too. Empty: there is no such service.
+    /// Returns all instances of a service, including unhealthy ones. The list is empty if there is no such service.
     pub async fn all(&self, service: &str) -> Result<Vec<Found>, Error> {
         if !self.is_loaded.get() {
             self.wanted.raise();
@@ -111,7 +112,8 @@ impl Catalogue {
         Ok(found(&self.services.borrow(), service))
     }
 
-    /// All instances whose keys begin with `prefix`, by service and board. Those of offline boards are included as unhealthy.
+    /// All instances whose keys begin with `prefix`, by service and board. Those of offline boards are included as
+    /// unhealthy.
     pub async fn list(&self, prefix: &[u8]) -> Result<Listing, Error> {
         let mut listing = Listing::new();
         for (service, instances) in services(&self.cluster.read_here(KeyRange::prefix(prefix)).await?.0) {
@@ -134,7 +136,8 @@ impl Catalogue {
         Ok(listing)
     }
 
-    /// The instances that members have registered, as they are shown once their keys have expired.
+    /// Returns the instances that members have registered, marked as down. They are shown in place of instances whose
+    /// leased keys have expired.
     pub async fn registered(&self, prefix: &[u8]) -> Result<Vec<(String, String, Instance)>, Error> {
         let path = prefix.get(SERVICES.len()..).unwrap_or_default();
         let service = path.split(|byte| *byte == b'/').next().unwrap_or_default();
@@ -154,7 +157,7 @@ impl Catalogue {
         Ok(registered.collect())
     }
 
-    /// Those of the instances that are healthy, and can be reached from here.
+    /// Filters instances down to those that are healthy and reachable from this board.
     pub async fn usable(&self, mut all: Vec<Found>) -> Vec<Found> {
         all.retain(|found| found.instance.healthy && !found.instance.addresses.is_empty());
         if self.cluster.is_current() {
@@ -207,7 +210,8 @@ fn change(services: &mut Services, record: &RevRecord) {
     }
 }
 
-/// A machine that refuses a connection is there, which is all that can be known of a service by UDP.
+/// Probes an address by TCP. For a UDP service, a refused connection counts as success: it shows that the machine is
+/// up, which is all that can be checked.
 async fn answers(place: SocketAddr, udp: bool) -> bool {
     let connected = within(ANSWER, Async::<TcpStream>::connect(place)).await;
     connected.is_some_and(|result| {

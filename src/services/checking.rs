@@ -1,4 +1,4 @@
-//! Carries out the check of a service. Errors are sentences that say why it is not healthy.
+//! Runs the health check of a service. A failed check returns a message that says why the service is unhealthy.
 
 use std::{
     fmt,
@@ -22,7 +22,8 @@ use crate::{
 const SYSTEMD: &str = "org.freedesktop.systemd1";
 const NO_SUCH_UNIT: &str = "org.freedesktop.systemd1.NoSuchUnit";
 
-/// `own`: the address at which other machines find this board. A heartbeat needs no work, so it is not checked here.
+/// Runs one check. `own` is the address at which other machines reach this board, and `place` says where check programs
+/// run. Heartbeats are handled by the agent, so they always pass here.
 pub(super) async fn check(
     name: String,
     service: Service,
@@ -65,7 +66,7 @@ async fn in_time<T>(limit: Duration, check: impl Future<Output = Result<T, Strin
     within(limit, check).await.unwrap_or_else(|| Err(format!("no answer in {limit:?}")))
 }
 
-/// Connects to the first of these that answers.
+/// Tries the addresses in order until one accepts a TCP connection.
 pub(super) async fn connect(places: &[SocketAddr], limit: Duration) -> Result<(), String> {
     let connected = async {
         let mut last = "the name has no address".to_owned();
@@ -80,7 +81,7 @@ pub(super) async fn connect(places: &[SocketAddr], limit: Duration) -> Result<()
     in_time(limit, connected).await
 }
 
-/// As other machines would use it.
+/// Connects to the port at the address that other machines would use, to catch services that only listen on localhost.
 async fn port(own: Option<IpAddr>, port: u16, limit: Duration) -> Result<(), String> {
     let home = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let place = own.map_or(home, |own| SocketAddr::new(own, port));
@@ -92,7 +93,8 @@ async fn port(own: Option<IpAddr>, port: u16, limit: Duration) -> Result<(), Str
     }
 }
 
-/// A check that was asked for by a request reaches this board alone, so that it cannot look into the network from here.
+/// Returns whether the service's check may connect to `place`. A service added by a request may only check this board's
+/// own addresses, so that clients cannot use checks to scan the network.
 fn may_reach(service: &Service, place: SocketAddr) -> bool {
     service.is_trusted || is_own_address(place.ip())
 }
@@ -110,7 +112,8 @@ async fn places(endpoint: &Endpoint, service: &Service) -> Result<Vec<SocketAddr
     if places.is_empty() { Err(elsewhere(endpoint)) } else { Ok(places) }
 }
 
-/// The service is on this board, or named by its settings, so its certificate says nothing more.
+/// Runs an HTTP check. TLS certificates are not verified, because the target is either on this board or named in its
+/// config file.
 async fn page(mut endpoint: Endpoint, path: &str, limit: Duration) -> Result<(), String> {
     if endpoint.is_tls() {
         endpoint = endpoint.secured(&Arc::new(Security::new(&Trust::Any, None, None)?));
@@ -122,7 +125,7 @@ async fn page(mut endpoint: Endpoint, path: &str, limit: Duration) -> Result<(),
     }
 }
 
-/// `active`, `inactive`, `failed`, ..
+/// Asks systemd for the unit's state, such as `active`, `inactive` or `failed`.
 async fn unit_state(unit: &str) -> Result<String, String> {
     let state = async {
         let mut bus = Bus::open().await?;
@@ -205,7 +208,7 @@ mod tests {
         assert_eq!(checked(&[("check", &closed)], false), Err(format!("{closed}: connection refused")));
     }
 
-    /// 192.0.2.1 is of documentation: no board has it, and nothing is sent there.
+    /// 192.0.2.1 is reserved for documentation, so no board has it. The test sends nothing to it.
     #[test]
     fn a_request_cannot_make_this_board_look_elsewhere() {
         for description in [

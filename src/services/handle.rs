@@ -1,27 +1,27 @@
-//! How other parts of this process use the services of this board: requests to the agent.
+//! The request channel through which the rest of the process controls this board's services.
 
 use std::collections::BTreeMap;
 
 use smol::channel::{Receiver, Sender, bounded};
 
-/// Requests that wait. Each client waits for its answer, so these are as many as clients at one moment.
+/// The capacity of the request queue. Each client waits for its response, so it has at most one request queued.
 const REQUESTS_MAX: usize = 64;
 
-/// What a client asks of a service of this board.
+/// A client's request about one of this board's services.
 #[derive(Clone, Debug)]
 pub enum Wish {
-    /// Keys and texts, as the board's settings have them.
+    /// Adds or replaces a service, described by the same keys and values as in the config file.
     Add(BTreeMap<String, String>),
     Remove,
-    /// The command that was this temporary service has ended. A service that was added for good stays.
+    /// Removes a temporary service, because its command has exited. A permanent service is not removed.
     End,
     /// A heartbeat.
     Pass,
-    /// The service says why it fails.
+    /// The service reports a failure, with the reason.
     Fail(String),
 }
 
-/// Why a wish was not carried out. Each is a sentence.
+/// Why a request was rejected: the service does not exist, or the request is invalid. Holds the message for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Denied {
     Missing(String),

@@ -1,14 +1,15 @@
-//! Whether a service is healthy, from the ends of its checks. Not here: checks, clocks.
+//! Derives a service's health from its check results, and damps flapping. It runs no checks and reads no clock.
 
 use std::time::Duration;
 
-/// While it is not certain yet, checks follow each other quickly.
+/// The check interval after a failure, until the service either passes or counts as failing.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// A service that fails again this soon after it has recovered has to prove itself for longer.
+/// A service that fails within `SOON` of recovering is flapping. It must then pass its checks for at least `PROOF` to
+/// count as healthy again, and that time doubles with each flap.
 const SOON: Duration = Duration::from_secs(600);
 const PROOF: Duration = Duration::from_secs(10);
-/// Each change is written to all cards: two a minute are still few.
+/// The limit for that time. Every state change is written to all boards' disks, and two per minute are acceptable.
 const PROOF_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,14 +23,14 @@ pub(super) enum State {
 
 #[derive(Debug, Default)]
 pub(super) struct Health {
-    /// As many checks in a row must fail.
+    /// The number of consecutive failed checks after which the service counts as failing.
     failures_max: u32,
     failures: u32,
     pub(super) state: State,
-    /// When all checks have passed since.
+    /// The start of the current run of passed checks.
     good_since: Option<Duration>,
     recovered: Option<Duration>,
-    /// How long checks must pass before a failing service counts as healthy. So one that comes and goes writes little.
+    /// How long checks must pass before a failing service counts as healthy. This limits the writes caused by flapping.
     proof: Duration,
 }
 
@@ -38,7 +39,7 @@ impl Health {
         Health { failures_max, ..Health::default() }
     }
 
-    /// A check has ended.
+    /// Records the result of a check.
     pub(super) fn seen(&mut self, now: Duration, result: Result<(), String>) {
         match result {
             Ok(()) => self.passed(now),
@@ -63,7 +64,7 @@ impl Health {
         }
     }
 
-    /// The service says itself that it fails.
+    /// Marks the service as failing immediately, for example because it reported a failure itself.
     pub(super) fn fail(&mut self, now: Duration, error: String) {
         if let State::Failing(_) = self.state {
             return;
@@ -118,7 +119,7 @@ mod tests {
         assert_eq!(health.state, State::Failing("refused".into()));
     }
 
-    /// Each change is written to all cards.
+    /// Every state change is written to all boards' disks.
     #[test]
     fn a_service_that_comes_and_goes_changes_rarely() {
         let (mut health, mut changes, mut now) = (Health::new(1), 0, Duration::ZERO);
@@ -131,7 +132,7 @@ mod tests {
             was.clone_from(&health.state);
         }
         assert!((2..50).contains(&changes), "{changes}");
-        // Once it has been good for a minute, it counts again.
+        // After passing for a minute, the service is healthy again.
         for _ in 0..7 {
             now += 10 * S;
             health.seen(now, Ok(()));

@@ -1,4 +1,4 @@
-//! The value of `services/<service>/<board>`: where a service answers, for all that read it.
+//! The value stored at `services/<service>/<board>`, which tells clients where a service instance listens.
 
 use std::{
     collections::BTreeMap,
@@ -7,36 +7,36 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// A service on one board. Programs that are no part of Solder may write such values as well; they need only an address.
+/// A service on one board. Other programs may write such values too, and only need to give an address.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Instance {
-    /// The first is the one that most machines reach.
+    /// The instance's addresses, starting with the one that most machines can reach.
     pub addresses: Vec<IpAddr>,
-    /// 0: it has none.
+    /// 0 means no port.
     pub port: u16,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub udp: bool,
     pub healthy: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
-    /// How much more often than others it is named first.
+    /// The relative probability that DNS lists this instance first.
     #[serde(skip_serializing_if = "is_usual")]
     pub weight: u16,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub meta: BTreeMap<String, String>,
-    /// Why it is not healthy.
+    /// Why the instance is unhealthy.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// Since when, in UTC, if the board knows the time.
+    /// When the instance became unhealthy, in UTC. Empty if the board does not know the time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub since: String,
-    /// It is checked by HTTP, so a browser can open it.
+    /// The instance has an HTTP check, so a browser can open it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub web: bool,
 }
 
-/// Longer values are no instances: each board holds all of them in memory.
+/// Longer values are ignored, because every board holds all instances in memory.
 const VALUE_BYTES_MAX: usize = 4096;
 
 pub(super) const USUAL_WEIGHT: u16 = 1;
@@ -63,7 +63,7 @@ impl Default for Instance {
 }
 
 impl Instance {
-    /// Reads JSON, or plain text such as `10.0.0.7:8080`. `None`: it is neither.
+    /// Parses JSON, or a plain address such as `10.0.0.7:8080`. Returns `None` for anything else.
     pub fn parse(value: &[u8]) -> Option<Instance> {
         let text = std::str::from_utf8(value).ok().filter(|text| text.len() <= VALUE_BYTES_MAX)?.trim();
         if text.starts_with('{') {
@@ -78,7 +78,7 @@ impl Instance {
         serde_json::to_vec(self).expect("texts and numbers")
     }
 
-    /// Where it answers, as most machines reach it.
+    /// The instance's primary socket address, which most machines can reach.
     pub fn place(&self) -> Option<SocketAddr> {
         self.addresses.first().map(|address| SocketAddr::new(*address, self.port))
     }

@@ -1,4 +1,4 @@
-//! `services.toml` in the data directory: the services that were added by requests, as they were described.
+//! Reads and writes `services.toml` in the data directory, which persists the services that were added by requests.
 //!
 //! ```toml
 //! format = 1
@@ -16,7 +16,7 @@ use crate::member::file;
 pub const FILE: &str = "services.toml";
 const FORMAT: u32 = 1;
 
-/// Keys and texts of each service.
+/// The settings of each service, as keys and string values.
 pub(super) type Described = BTreeMap<String, BTreeMap<String, String>>;
 
 #[derive(Serialize, Deserialize)]
@@ -26,7 +26,7 @@ struct Written {
     services: Described,
 }
 
-/// Errors: one line that names the file.
+/// Reads the file, if it exists. An error is a one-line message that names the file.
 pub(super) fn read(folder: &Path) -> Result<Described, String> {
     let path = folder.join(FILE);
     let Some(text) = file::read(folder, FILE)? else { return Ok(Described::new()) };

@@ -1,17 +1,18 @@
-//! Services by name: what this board serves, and whether it is healthy, as keys that any client of etcd understands.
+//! Service discovery. Each board publishes its services and their health as keys that any etcd client can read.
 //!
 //! | key | value | written by |
 //! |---|---|---|
-//! | `services/web/kitchen` | JSON: addresses, port, health, tags | its board, on a lease; or any client, for a machine that is no board |
+//! | `services/web/kitchen` | JSON: addresses, port, health, tags | its board, on a lease; or any client, for other
+//! hosts |
 //!
 //! ```text
 //!   settings, requests --> agent --checks--> Publisher --> the cluster --> Catalogue of every board --> dns
 //!                            '------------> announce --> web.local
 //! ```
 //!
-//! Nothing is written as long as nothing changes: checks stay on their board.
+//! Health checks run locally on each board, and only changes are written to the cluster.
 //!
-//! Not here: HTTP, DNS, settings as written.
+//! The HTTP API, the DNS server and the parsing of the config file are outside this module.
 
 mod agent;
 mod announce;

@@ -1,21 +1,21 @@
-//! Names of services and boards, as keys and as DNS have them.
+//! The names of services and boards, as used in keys and in DNS.
 
 use crate::{input, types::Bytes};
 
-/// All instances of services are below this.
+/// The key prefix of all service instances.
 pub const SERVICES: &str = "services/";
 
-/// `/_solder/services/web/MEMBER-ID` holds the address of an instance. Unlike the instance's key, it has no lease, so the services of
-/// an offline board can be shown as down. Clients do not see it.
+/// `/_solder/services/web/MEMBER-ID` holds the address of an instance. Unlike the instance's key, it has no lease, so
+/// the services of an offline board can be shown as down. Clients do not see it.
 pub(super) const REGISTERED: &str = "/_solder/services/";
 
-/// `solder/trouble/HOST/TASK` says why a long-running command such as `solder render` does not get its work done.
+/// The key `solder/trouble/HOST/TASK` holds the current error of a long-running command such as `solder render`.
 pub const TROUBLES: &str = "solder/trouble/";
 
-/// The limit of DNS for a part of a name.
+/// The maximum length of a DNS label.
 const LABEL_BYTES_MAX: usize = 63;
 
-/// They have a meaning of their own in DNS: `kitchen.board.solder.internal`.
+/// Labels with a special meaning in DNS, as in `kitchen.board.solder.internal`.
 const RESERVED: [&str; 2] = ["board", "addr"];
 
 /// `services/web/kitchen`: the instance of the service `web` on the board `kitchen`.
@@ -23,14 +23,14 @@ pub fn key(service: &str, board: &str) -> Bytes {
     format!("{SERVICES}{service}/{board}").into_bytes().into()
 }
 
-/// Service and board. `None`: the key is no instance's.
+/// Splits an instance's key into service and board. Returns `None` for any other key.
 pub fn of_key(key: &[u8]) -> Option<(&str, &str)> {
     let path = std::str::from_utf8(key).ok()?.strip_prefix(SERVICES)?;
     let (service, board) = path.split_once('/')?;
     (!service.is_empty() && !board.is_empty() && !board.contains('/')).then_some((service, board))
 }
 
-/// A name for a service or a tag, in small letters. The error is a sentence.
+/// Validates the name of a service or tag, and converts it to lower case. The error is a message for the user.
 pub fn plain_name(given: &str) -> Result<String, String> {
     let name = input::bare(given).to_ascii_lowercase();
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
@@ -49,7 +49,7 @@ pub fn plain_name(given: &str) -> Result<String, String> {
     }
 }
 
-/// The name of a board as a part of a name in DNS, where only letters, digits and '-' are safe.
+/// Converts a board's name into a DNS label, in which only letters, digits and '-' are safe.
 pub fn label(board: &str) -> String {
     let safe = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
     let label: String = board.chars().map(safe).take(LABEL_BYTES_MAX).collect();

@@ -1,4 +1,4 @@
-//! Keeps the keys of this board's services as they should be: one transaction at a time, and only when something has changed.
+//! Writes the keys of this board's services to the cluster, one transaction at a time and only when they change.
 
 use std::{
     collections::BTreeMap,
@@ -15,27 +15,27 @@ use crate::{
     types::{DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled},
 };
 
-/// Services of a board that has gone disappear after this time. A Wi-Fi that stumbles is back earlier.
+/// The services of an offline board expire after this time. It is long enough to ride out a brief Wi-Fi dropout.
 const LEASE: Duration = Duration::from_secs(15);
 
 const RETRY: Duration = Duration::from_secs(1);
 
-/// So many renewals of the lease, a minute, lie between two looks at the keys.
+/// The published keys are verified once in this many lease renewals, which is once a minute.
 const LOOK_EVERY: u32 = 12;
 
-/// Fewer failures in a row are normal during an election.
+/// Up to this many consecutive failures are normal during an election, and are not reported.
 const FAILURES_QUIET: u32 = 5;
 
-/// A transaction is limited.
+/// The maximum changes per transaction, to stay within the limit on operations.
 const CHANGES_MAX: usize = 100;
 
-/// In `Values`, this precedes the name of a service for its key below `REGISTERED`. No name can contain it.
+/// In `Values`, a service name with this prefix stands for its key under `REGISTERED`. Names cannot contain it.
 pub(super) const REGISTRATION: char = '~';
 
 /// The value of each service's key.
 pub(super) type Values = BTreeMap<String, Vec<u8>>;
 
-/// `None`: the key is to be deleted.
+/// New values by service name. `None` deletes the key.
 type Changes = Vec<(String, Option<Vec<u8>>)>;
 
 pub(super) struct Publisher {
@@ -46,7 +46,7 @@ pub(super) struct Publisher {
     retry: Instant,
     writing: Option<Job<Written>>,
     renewals: u32,
-    /// The keys are to be looked at.
+    /// It is time to verify that the published keys are still intact.
     is_look_due: bool,
     /// Consecutive attempts to publish that have failed.
     failures: u32,
@@ -81,12 +81,12 @@ impl Publisher {
         (publisher, registered)
     }
 
-    /// There is nothing to publish, now or later.
+    /// Returns whether nothing is published, wanted or being written.
     pub(super) fn is_idle(&self, wanted: &Values) -> bool {
         wanted.is_empty() && self.published.is_empty() && self.writing.is_none()
     }
 
-    /// Begins what is due. Call it only with the majority.
+    /// Starts any lease operation or write that is due. Only call this while the cluster has a leader.
     pub(super) fn start(&mut self, wanted: &Values) {
         if self.is_idle(wanted) {
             return;
@@ -118,7 +118,7 @@ impl Publisher {
             .collect()
     }
 
-    /// When `start` has something to do.
+    /// The next time at which `start` has something to do.
     pub(super) fn due(&self, wanted: &Values) -> Option<Instant> {
         if self.is_idle(wanted) {
             return None;
@@ -128,13 +128,13 @@ impl Publisher {
         self.lease.due().into_iter().chain(is_waiting.then_some(self.retry)).min()
     }
 
-    /// The majority is back.
+    /// Retries immediately instead of waiting, because the cluster may have regained quorum.
     pub(super) fn hurry(&mut self) {
         self.retry = Instant::now();
         self.lease.hurry();
     }
 
-    /// Waits until something that `start` has begun is done. Cancel-safe.
+    /// Waits until an operation begun by `start` has finished. Cancel-safe.
     pub(super) async fn done(&mut self) {
         enum Done {
             Leased(LeaseNews),
@@ -157,7 +157,7 @@ impl Publisher {
                 self.fail("the cluster grants no lease")
             }
             Done::Leased(LeaseNews::Failed) => {}
-            // Keys of an earlier lease are gone.
+            // The write used a previous lease, so its keys are gone.
             Done::Written(Written { lease, result: Ok(()), .. }) if self.lease.id() != Some(lease) => {}
             Done::Written(Written { changes, result: Ok(()), .. }) => {
                 self.failures = 0;
@@ -186,7 +186,7 @@ impl Publisher {
         }
     }
 
-    /// A client may have deleted or changed keys by mistake. They are written again.
+    /// Finds published keys that a client has deleted or changed by mistake, and schedules them to be written again.
     async fn look_for_deleted(&mut self) {
         let board = self.cluster.name();
         let services = self.published.keys().filter(|name| !name.starts_with(REGISTRATION));

@@ -1,4 +1,4 @@
-//! What a board serves, as its settings or a request describe it: pairs of keys and texts.
+//! Parses the definition of a service from the key-value pairs in the config file or in a request.
 
 use std::{
     collections::BTreeMap,
@@ -17,11 +17,11 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const FAILURES: u32 = 2;
 
-/// More frequent checks would take a small board's time.
+/// More frequent checks would use too much of a small board's CPU time.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
-/// Longer texts belong into keys of their own.
+/// The maximum length of one `meta` pair. Longer data belongs in its own key.
 const META_BYTES_MAX: usize = 200;
 
 const CHECKS: &str =
@@ -50,9 +50,9 @@ pub struct Settings {
     pub services: BTreeMap<String, Service>,
     /// The socket of the unit that runs programs. `None`: they are children of this process.
     pub command_socket: Option<PathBuf>,
-    /// Where names are answered by DNS.
+    /// The addresses on which the DNS server listens.
     pub dns: Vec<SocketAddr>,
-    /// The address for DNS is the default one: if another program has it, this board answers none.
+    /// `dns` is the default address. If another program already listens there, this board serves no DNS.
     pub dns_is_optional: bool,
     /// Healthy services are published as `web.local`.
     pub announces: bool,
@@ -61,46 +61,47 @@ pub struct Settings {
 /// A service of this board.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// As it is published while it is healthy. Without an address, it has those of this board.
+    /// The instance to publish while the service is healthy. If it has no address, this board's addresses are used.
     pub instance: Instance,
     pub check: Check,
     pub interval: Duration,
     pub timeout: Duration,
-    /// So many checks in a row must fail.
+    /// The number of consecutive failed checks after which the service is unhealthy.
     pub failures: u32,
-    /// It is forgotten at the next start.
+    /// The service is not saved, so it is gone after a restart.
     pub is_temporary: bool,
-    /// The board's settings name it, so its checks may go anywhere.
+    /// The service is defined in the board's config file, so its check may connect to any address.
     pub is_trusted: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// It counts as healthy.
+    /// No check: the service always counts as healthy.
     Off,
-    /// Its port accepts connections.
+    /// The service's own port must accept TCP connections.
     Port,
     Tcp(Endpoint),
     Http(Endpoint, String),
-    /// Of systemd.
+    /// This systemd unit must be active.
     Unit(String),
     Program(Program),
-    /// The service says that it is well, at least once in each interval.
+    /// The service must send a heartbeat at least once per interval.
     Heartbeat,
 }
 
-/// What is wrong with a description.
+/// An error in a service definition.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[display("{key}{}{what}", if key.is_empty() { "" } else { ": " })]
 pub struct Wrong {
-    /// Empty: not a single key.
+    /// The invalid key. Empty if the error is not about a single key.
     pub key: String,
-    /// A sentence.
+    /// The message for the user.
     pub what: String,
 }
 
 impl Service {
-    /// `is_trusted`: the pairs are from the board's own settings, which may name programs.
+    /// Parses a service definition. `is_trusted` means that it comes from the board's config file, which is the only
+    /// place that may name a check program.
     pub fn read(pairs: &BTreeMap<String, String>, is_trusted: bool) -> Result<Service, Wrong> {
         let pairs = Pairs(pairs);
         if let Some(unknown) = pairs.0.keys().find(|key| !KEYS.contains(&key.as_str())) {
@@ -164,7 +165,7 @@ impl Pairs<'_> {
 }
 
 impl Check {
-    /// `port` is the service's own.
+    /// Parses the value of `check`. `port` is the service's own port, or 0 if it has none.
     fn parse(text: &str, port: u16) -> Result<Check, String> {
         let text = input::bare(text);
         let lower = text.to_ascii_lowercase();
@@ -208,7 +209,7 @@ impl Check {
         }
     }
 
-    /// A URL without a port means that of its scheme.
+    /// Parses the URL of an HTTP check. A URL without a port uses its scheme's default port.
     fn page(url: &str, own_port: u16) -> Result<Check, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
@@ -228,13 +229,14 @@ impl Check {
     }
 }
 
-/// `8080`, or `:8080` as addresses have it.
+/// Parses a port, written as `8080` or `:8080`.
 fn port(text: &str) -> Result<u16, String> {
     let text = input::bare(text);
     Ok(input::whole(text.strip_prefix(':').unwrap_or(text), 1..=65_535)? as u16)
 }
 
-/// `localhost:5432`; a port alone is of this board. An endpoint without a port would have that of Solder.
+/// Parses the target of a TCP check, such as `localhost:5432`. A bare port means this board. The port is required,
+/// because `Endpoint` would otherwise default to Solder's own port.
 fn tcp(place: &str) -> Option<Check> {
     let place = port(place).map_or(place.to_owned(), |port| format!("localhost:{port}"));
     let (_, port) = place.rsplit_once(':')?;
@@ -275,7 +277,7 @@ fn address(text: &str) -> Result<IpAddr, String> {
     }
 }
 
-/// `path=/shop, version="2", owner="Ann, Bob"`
+/// Parses the value of `meta`, such as `path=/shop, version="2", owner="Ann, Bob"`.
 fn meta(text: &str) -> Result<BTreeMap<String, String>, String> {
     let pair = |pair: &str| {
         let (key, value) = pair

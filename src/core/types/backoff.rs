@@ -1,4 +1,4 @@
-//! Pauses between retries.
+//! Exponential backoff between retries.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Backoff {
         self.last = Duration::ZERO;
     }
 
-    /// For a failure that a quick retry cannot fix.
+    /// Jumps to the longest pause, for a failure that a quick retry cannot fix.
     pub fn skip_to_longest(&mut self) {
         self.last = self.longest;
     }

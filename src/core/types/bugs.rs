@@ -1,22 +1,24 @@
-//! Deliberate bugs, which prove that the simulator finds such bugs. Each is one line of code somewhere that the feature `testing`
-//! can switch on. Without that feature `Bugs` is empty, `has` is always false, and the compiler removes the line.
+//! Deliberate bugs, which prove that the simulator can find such bugs. Each is a line of code that a test can enable
+//! with the `testing` feature. Without that feature `Bugs` is empty, `has` is always false, and the compiler removes
+//! the line.
 
 /// A deliberate bug, named after what goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// raft: a vote is answered before term and vote are durable.
+    /// raft: a vote response is sent before term and vote are durable.
     VoteNotSynced,
     /// raft: an append is acknowledged before the entries are durable.
     AckBeforeSync,
-    /// raft: a late `persisted` makes an index durable although its entry was replaced since.
+    /// raft: a late `persisted` marks an index as durable although its entry has since been replaced.
     PersistedByIndexAlone,
-    /// raft: an entry of an older term is committed by counting copies (Raft thesis figure 3.7).
+    /// raft: an entry of an older term is committed by counting replicas (Raft thesis figure 3.7).
     CommitOlderTerm,
     /// raft: a new leader answers reads before it has committed in its term.
     StaleReadAfterElection,
     /// raft: a read is served by a round of heartbeats that began before the read arrived.
     ReadByEarlierRound,
-    /// raft: a leader answers reads without asking its peers, because its lease has not expired according to its own ticks.
+    /// raft: a leader answers reads without asking its peers, because its lease has not expired according to its own
+    /// ticks.
     ReadFromPausedLeader,
     /// store: the applied index is not written in the transaction with the data.
     AppliedTwice,
@@ -26,25 +28,25 @@ pub enum Bug {
     TornBatchAccepted,
     /// wal: a batch starts in the block where the last one ended, and rewrites that block.
     BatchesShareBlock,
-    /// wal: after a restart, only the store's entries count as committed, and the log's marks are ignored.
+    /// wal: after a restart, only the store's entries count as committed, and the WAL's commit marks are ignored.
     MarksIgnored,
     /// store: compaction removes records that a transfer has yet to send.
     CompactPastTransfer,
     /// autopilot: instead of an unreachable voter, a reachable one is demoted.
     DemoteTheLiving,
-    /// raft: a member with storage that went back in time continues as if nothing were lost.
+    /// raft: a member whose storage was rolled back continues as if nothing were lost.
     OldVotes,
     /// raft: a source sends a learner entries that are not committed.
     RelayUncommitted,
-    /// raft: a follower commits whatever a heartbeat names, and rollback detection compares only indexes.
+    /// raft: a follower accepts any commit index in a heartbeat, and rollback detection compares only indexes.
     CommitUnmatched,
     /// device: commands and telemetry of all devices share one budget.
     SharedBudget,
-    /// device: a wire that switches too often stops for good, even while its output is on.
+    /// device: a wire that switches too often stops permanently, even while its output is on.
     ThrottleLatches,
     /// device: a timed "on" is saved as a plain "on".
     TimedSavedAsOn,
-    /// device: after a restart, a wire ignores what its input did meanwhile.
+    /// device: after a restart, a wire ignores changes of its input during the downtime.
     WireForgets,
     /// device: a restart restores the wanted level, although the board is still cut off.
     RestartEndsFailsafe,

@@ -1,11 +1,11 @@
-//! Shared bytes that are never copied.
+//! A reference-counted byte string that is cheap to clone.
 
 use std::{fmt, ops::Deref, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// Immutable shared bytes. A clone only increments a counter. Serialized as one byte string. `None` always stands for no bytes,
-/// because most requests have several unset fields, and these then cost nothing.
+/// Immutable shared bytes, serialized as one byte string. Cloning only increments a counter. The empty string is always
+/// stored as `None`, so that the unset fields in most requests need no allocation.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Bytes(Option<Arc<[u8]>>);
 
@@ -54,7 +54,7 @@ impl From<&str> for Bytes {
     }
 }
 
-/// Shows text as text: `"key"`, `"\xff\x00"`.
+/// Formats the bytes as an escaped string: `"key"`, `"\xff\x00"`.
 impl fmt::Debug for Bytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\"{}\"", self.escape_ascii())

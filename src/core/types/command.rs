@@ -1,4 +1,4 @@
-//! The commands in log entries, and their bytes.
+//! The commands in Raft log entries, and their encoding.
 //!
 //! ```text
 //! | 0       | 1 ..                            |
@@ -13,16 +13,19 @@
 //!                 version
 //! ```
 //!
-//! A client's write also has the auth revision under which it was allowed, because it must not take effect under a later one.
-//! 0: authentication was disabled. Since level 4.
+//! From level 4 on, a client's write also carries the auth revision at which it was authorized, because it must not
+//! take effect at a later auth revision. The value 0 means that authentication was disabled.
 //!
 //! ```text
 //! | 0       | 1 ..              | .. end        |
 //! | version | postcard(Command) | postcard(u64) |     version = 2
 //! ```
 //!
-//! Requests have etcd's fields and meaning. Fields that do not concern the store (`serializable`, `physical`) are handled before
-//! a command is made.
+//! Requests have the same fields and semantics as in etcd. Fields that do not concern the store (`serializable`,
+//! `physical`) are handled before the command is built.
+//!
+//! A *level* is a protocol version. Each kind of command belongs to a level, and is only proposed once all members
+//! support that level.
 
 use std::cell::Cell;
 
@@ -36,13 +39,14 @@ const VERSION: u8 = 1;
 /// The format that `Command::encode_allowed` writes.
 const WITH_REVISION: u8 = 2;
 
-/// The newest level of this build. Level 3 has no new kinds of commands: its members keep no secrets of invitations.
+/// The highest level that this version supports. Level 3 added no commands. It means that a member stores no invitation
+/// secrets.
 const LEVEL: u32 = 4;
 
-/// The number of known kinds. The number after the version is lower.
+/// The number of `Command` variants. The variant index that follows the version byte must be lower.
 const KINDS: u32 = 15 + cfg!(feature = "testing") as u32;
 
-/// A command to the store. Every member that applies it at the same place in the log gets the same result.
+/// A command to the store. Every member that applies it at the same log index gets the same result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     Put(PutRequest),
@@ -56,20 +60,20 @@ pub enum Command {
         id: LeaseId,
         ttl_s: i64,
     },
-    /// With `only_in`, the command has no effect unless its entry has that term: a leader's proposal to revoke an expired lease
-    /// must not take effect after it was deposed.
+    /// If `only_in` is set, the command only takes effect if its entry has that term. A leader's proposal to revoke an
+    /// expired lease must not take effect after the leader was deposed.
     LeaseRevoke {
         id: LeaseId,
         only_in: Option<Term>,
     },
-    /// The leader's remaining times of long leases, recorded for the next leader.
+    /// Records the remaining time of long leases, as tracked by the leader, for the next leader.
     LeaseCheckpoint {
         leases: Vec<LeaseRemaining>,
         only_in: Option<Term>,
     },
     Alarm(AlarmRequest),
-    /// What a member publishes about itself when it begins to serve. It is refused if the board has the member's id but not its
-    /// data.
+    /// Publishes a member's own details when it starts serving. It is rejected if the board has the member's id but has
+    /// lost the member's data.
     Publish {
         member: NodeId,
         name: String,
@@ -91,22 +95,22 @@ pub enum Command {
     },
     /// Since level 2.
     Autopilot(AutopilotChange),
-    /// Facts about members that became known after their rows were made. Removed members are skipped. Since level 2.
+    /// Adds details to existing member rows. Removed members are skipped. Since level 2.
     Amend {
         members: Vec<NodeId>,
-        /// `MemberRow::since_s`, for members without one.
+        /// The `MemberRow::since_s` for those members that have none yet.
         since_s: Option<u64>,
-        /// `MemberRow::board`. Empty: it does not distinguish these members from others.
+        /// The new `MemberRow::board`. Empty if the hardware id does not distinguish these members from others.
         board: Option<Bytes>,
     },
     /// Users, roles and their permissions. Since level 4.
     Auth(AuthChange),
-    /// Has no effect, and belongs to the next level, so that tests can check clusters of two builds.
+    /// A no-op that belongs to the next level, so that tests can run mixed-version clusters.
     #[cfg(feature = "testing")]
     Probe,
 }
 
-/// Settings for all members. Absent ones stay as they are.
+/// A change of cluster-wide settings. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterChange {
     /// Heartbeat interval and election timeout, in milliseconds. They only make sense together.
@@ -115,7 +119,7 @@ pub struct ClusterChange {
     pub level: Option<u32>,
 }
 
-/// Settings for the management of members; see `ClusterRow`. Absent ones stay as they are.
+/// A change of the autopilot's settings (see `ClusterRow`). Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutopilotChange {
     pub voters_max: Option<u32>,
@@ -143,7 +147,7 @@ pub struct DeleteRangeRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeRequest {
     pub range: KeyRange,
-    /// The most rows; 0 or less means no limit.
+    /// The maximum number of rows. 0 or less means no limit.
     pub limit: i64,
     /// 0 or less means the newest revision.
     pub revision: Revision,
@@ -151,7 +155,7 @@ pub struct RangeRequest {
     pub sort_target: SortTarget,
     pub keys_only: bool,
     pub count_only: bool,
-    /// Inclusive; 0 means no bound. The same holds for the next three.
+    /// This and the next three bounds are inclusive. 0 means no bound.
     pub min_mod_revision: Revision,
     pub max_mod_revision: Revision,
     pub min_create_revision: Revision,
@@ -176,7 +180,7 @@ pub enum SortTarget {
     Value,
 }
 
-/// If all of `compare` hold, `success` is carried out, else `failure`, in one revision.
+/// A transaction. It runs `success` if all compares hold, and otherwise `failure`, all in one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnRequest {
     pub compare: Vec<Compare>,
@@ -193,7 +197,7 @@ pub enum TxnOp {
     Txn(Box<TxnRequest>),
 }
 
-/// A condition: every key of `range` compares to `value` with `result`.
+/// A condition that holds if, for every key in `range`, comparing the key with `value` gives `result`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {
     pub range: KeyRange,
@@ -208,7 +212,7 @@ pub enum CompareResult {
     Greater,
     Less,
     NotEqual,
-    /// A number that etcd does not know either: such a compare is true.
+    /// An enum value that etcd does not define. As in etcd, such a compare is true.
     Unknown,
 }
 
@@ -247,17 +251,18 @@ pub enum AlarmKind {
 }
 
 impl Command {
-    /// From this level on, there are users, and clients' writes have an auth revision.
+    /// The level that introduced users, and the auth revision in clients' writes.
     pub const LEVEL_OF_USERS: u32 = 4;
 
-    /// The newest level that this build knows. It is raised with each new kind of command. Commands above the cluster's own level
-    /// (`ClusterRow::level`) are not proposed.
+    /// The highest level that this version supports. It is raised for each new kind of command. Commands above the
+    /// cluster's level (`ClusterRow::level`) are not proposed.
     #[cfg(not(feature = "testing"))]
     pub fn level_known() -> u32 {
         LEVEL
     }
 
-    /// The same, unless a test has set its servers' environment to the level of an older or newer build.
+    /// The highest level that this version supports. Tests can set `SOLDER_TEST_LEVEL` to imitate an older or newer
+    /// version.
     #[cfg(feature = "testing")]
     pub fn level_known() -> u32 {
         static KNOWN: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
@@ -268,7 +273,7 @@ impl Command {
         })
     }
 
-    /// The level that introduced this kind.
+    /// The level that introduced this kind of command.
     pub fn level(&self) -> u32 {
         match self {
             #[cfg(feature = "testing")]
@@ -292,7 +297,7 @@ impl Command {
         self.encode_as(VERSION).into()
     }
 
-    /// Encodes a client's write with the auth revision under which it was allowed.
+    /// Encodes a client's write together with the auth revision at which it was authorized.
     pub fn encode_allowed(&self, auth_revision: u64) -> Bytes {
         let bytes = self.encode_as(WITH_REVISION);
         postcard::to_extend(&auth_revision, bytes).expect("a vector takes what memory takes").into()
@@ -304,14 +309,14 @@ impl Command {
         postcard::to_extend(self, bytes).expect("a vector takes what memory takes")
     }
 
-    /// Errors: a newer format, or bytes that are no command. In both cases the writer was wrong. So a member with such a command
-    /// in its log stops, instead of skipping it.
+    /// Decodes a command. Fails if the format is too new or the bytes are invalid. Either way the writer made a
+    /// mistake, so a member that finds such a command in its log stops instead of skipping it.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
         Command::decode_allowed(bytes).map(|(command, _)| command)
     }
 
-    /// The same, with the auth revision under which a client's write was allowed. `None`: the cluster itself has written it, or a
-    /// build that did not know users.
+    /// Decodes a command, and the auth revision at which a client's write was authorized. The revision is `None` if the
+    /// cluster itself wrote the command, or if it came from a version below level 4.
     pub fn decode_allowed(bytes: &[u8]) -> Result<(Command, Option<u64>), DecodeError> {
         let (version, body) = match bytes.split_first() {
             Some((version @ (&VERSION | &WITH_REVISION), body)) => (*version, body),
@@ -337,14 +342,14 @@ impl Command {
     }
 }
 
-/// Why bytes are no command.
+/// Why a command could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("a command without bytes")]
     Empty,
     #[error("a command of format {0}, this build knows up to {WITH_REVISION}: install the newer build")]
     Version(u8),
-    /// A kind of a later level, by its number.
+    /// A command from a higher level, identified by its variant index.
     #[error("a command of kind {0}, and this build knows none above level {level}: install the build that the other \
          members run", level = Command::level_known())]
     Kind(u32),
@@ -354,12 +359,13 @@ pub enum DecodeError {
     Trailing,
 }
 
-/// The number of the variant, which comes first.
+/// Reads the variant index at the start of an encoded command.
 fn kind(body: &[u8]) -> u32 {
     postcard::take_from_bytes(body).map_or(0, |(kind, _)| kind)
 }
 
-/// Nested transactions are decoded by recursion, so data from outside must not choose its depth.
+/// Deserializes a nested transaction with a depth limit. Decoding is recursive, so untrusted input could otherwise
+/// overflow the stack.
 fn nested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<TxnRequest>, D::Error> {
     thread_local!(static DEPTH: Cell<usize> = const { Cell::new(0) });
 

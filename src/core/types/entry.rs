@@ -4,14 +4,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{Bytes, Index, MembershipChange, NodeId, ProposalId, Term, limits};
 
-/// Identifies a log entry: if two logs have an entry with the same id, it is the same entry, and all before it are equal, too
-/// (Raft thesis 3.5: log matching).
+/// Identifies a log entry. If two logs have an entry with the same id, they are identical up to and including that
+/// entry (Raft thesis 3.5: log matching).
 #[derive(derive_more::Debug, derive_more::Display)]
 #[debug("{self}")]
 #[display("{index}@{term}")]
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntryId {
-    // The fields have the order that decides which log is more up to date (Raft thesis 3.6.1): last term first, then length.
+    // The field order makes `Ord` decide which log is more up to date (Raft thesis 3.6.1): term first, then index.
     pub term: Term,
     pub index: Index,
 }
@@ -36,7 +36,7 @@ pub enum Payload {
     Empty,
     /// A command for the store, encoded by `Command::encode`. Raft does not look inside.
     Command { id: ProposalId, data: Bytes },
-    /// One change of the members. `info` is the member's row in the store (name, URLs). Raft does not look inside.
+    /// A membership change. `info` is the member's row in the store (name, URLs). Raft does not look inside.
     Membership { id: ProposalId, change: MembershipChange, info: Bytes },
 }
 
@@ -49,7 +49,7 @@ impl Entry {
         self.id.term
     }
 
-    /// The size that counts against limits in bytes: the content, and the memory of an entry itself.
+    /// The size that counts against byte limits: the payload plus a fixed overhead per entry.
     pub fn weight_bytes(&self) -> u64 {
         let carried = match &self.payload {
             Payload::Empty => 0,
@@ -60,7 +60,7 @@ impl Entry {
     }
 }
 
-/// What a member must not forget between two messages of an election (Raft thesis figure 3.1).
+/// The term and vote, which a member must persist before it responds in an election (Raft thesis figure 3.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState {
     pub term: Term,

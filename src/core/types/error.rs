@@ -1,10 +1,10 @@
-//! Errors that the caller has caused, with etcd's texts. A single table elsewhere gives them their gRPC code and HTTP status.
+//! Request errors, with etcd's messages. A single table elsewhere maps them to gRPC codes and HTTP statuses.
 
 use std::fmt;
 
 use super::{AuthError, NodeId, Revision, limits};
 
-/// Why a request was refused. It is returned to the client, and never ends a process.
+/// Why a request was rejected. The error is returned to the client and is never fatal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("etcdserver: key is not provided")]
@@ -27,7 +27,7 @@ pub enum Error {
     TooManyOps,
     #[error("etcdserver: duplicate key given in txn request")]
     DuplicateKey,
-    /// The requested revision is below the compacted one, which is named here.
+    /// The requested revision is below the compacted revision, which this variant carries.
     #[error("etcdserver: mvcc: required revision has been compacted")]
     Compacted(Revision),
     #[error("etcdserver: mvcc: required revision is a future revision")]
@@ -50,13 +50,13 @@ pub enum Error {
     TooManyRequests,
     #[error("etcdserver: request is too large")]
     RequestTooLarge,
-    /// This member is catching up, so its content is between two states. Another one may answer (gRPC: unavailable).
+    /// This member is catching up, so its store is incomplete. Another member may respond (gRPC: unavailable).
     #[error("etcdserver: not capable: this member is catching up: ask another one")]
     NotReady,
-    /// This member is a learner: its data may be old, so clients must not rely on it.
+    /// This member is a learner. Its data may be stale, so clients must not rely on it.
     #[error("etcdserver: rpc not supported for learner")]
     IsLearner,
-    /// The build of some member does not know this kind of command yet.
+    /// Some member runs a version that does not support this kind of command.
     #[error("etcdserver: not capable: a member's build does not know this yet: upgrade it first")]
     NotCapable,
     #[error("etcdserver: no leader")]
@@ -84,7 +84,7 @@ pub enum Error {
     KnownByKeys,
     #[error("etcdserver: too many learner members in cluster")]
     TooManyLearners,
-    /// A member is not connected that may be needed for a majority.
+    /// A member that may be needed for quorum is not connected.
     #[error("etcdserver: unhealthy cluster")]
     UnhealthyCluster,
     #[error("etcdserver: member {0} was removed for good: add the board under a new id")]
@@ -93,21 +93,21 @@ pub enum Error {
     NotLearner,
     #[error("etcdserver: can only promote a learner member which is in sync with leader")]
     LearnerNotReady,
-    /// Another change of the members is under way, or the leader has not committed in its term yet.
+    /// Another membership change is in progress, or the leader has not committed in its term yet.
     #[error("etcdserver: another membership change is under way: try again when it is done")]
     MembershipBusy,
     #[error("etcdserver: bad leader transferee")]
     BadLeaderTransferee,
-    /// It is unknown which member leads next.
+    /// A leadership transfer timed out, so the next leader is unknown.
     #[error("etcdserver: request timed out, leader transfer took too long")]
     TransferTimeout,
-    /// In milliseconds.
+    /// The heartbeat interval or election timeout is invalid. Both are in milliseconds.
     #[error(fmt = bad_timeouts)]
     BadTimeouts { heartbeat: u32, election: u32 },
-    /// A setting of the cluster.
+    /// A cluster setting is out of range.
     #[error("{name} is {given}, and can be {least} to {most}")]
     OutOfRange { name: &'static str, given: u32, least: u32, most: u32 },
-    /// The cluster is not being formed, or no longer.
+    /// The cluster is not waiting for founding boards.
     #[error("this cluster is not waiting for boards: it is founded, or is about to be")]
     Founded,
     /// The cluster is being formed by `size` boards, and `missing` of them have not joined yet.
@@ -116,18 +116,18 @@ pub enum Error {
     /// The change would leave no voter.
     #[error("etcdserver: re-configuration failed due to not enough started members")]
     NotEnoughStartedMembers,
-    /// Refused because of users, roles and permissions.
+    /// Authentication or authorization failed.
     #[error(transparent)]
     Auth(#[from] AuthError),
 }
 
-/// Is a member refused something because voters are missing, though the others have a leader?
+/// Returns whether an error message means that the cluster has a leader, but too few reachable voters for the request.
 pub fn lacks_voters(message: &str) -> bool {
     let errors = [Error::UnhealthyCluster, Error::NotEnoughStartedMembers, Error::TransferTimeout];
     errors.iter().any(|error| message.ends_with(&error.to_string()))
 }
 
-/// Combines a refusal in etcd's words with its reason, without repeating common text.
+/// Appends the reason `why` to an etcd error message, without repeating text that they share.
 pub fn explained(message: &str, why: &str) -> String {
     let mut begins = std::iter::once(0).chain(message.match_indices(": ").map(|(place, _)| place + 2));
     let place = begins.find(|place| why.starts_with(&message[*place..]));
@@ -137,7 +137,7 @@ pub fn explained(message: &str, why: &str) -> String {
     }
 }
 
-/// etcd's texts about its flags.
+/// Formats `BadTimeouts` with etcd's messages about its flags.
 fn bad_timeouts(&heartbeat: &u32, &election: &u32, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if heartbeat == 0 {
         return f.write_str("--heartbeat-interval must be >0 (set to 0ms)");

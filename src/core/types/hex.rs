@@ -1,4 +1,4 @@
-//! Bytes in hexadecimal: two lower-case digits each.
+//! Hexadecimal encoding, with two lower-case digits per byte.
 
 pub fn hex(bytes: impl AsRef<[u8]>) -> String {
     bytes.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()

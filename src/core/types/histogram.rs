@@ -1,8 +1,9 @@
-//! Counts durations.
+//! A histogram of durations, for Prometheus metrics.
 
 use std::time::Duration;
 
-/// etcd's buckets, each twice as wide as the one before. The first holds durations up to `FIRST_US` microseconds.
+/// A histogram with etcd's buckets, in which each upper bound is twice the previous one. The first bucket holds
+/// durations up to `FIRST_US` microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Histogram<const FIRST_US: u64, const BUCKETS: usize> {
     /// Not cumulative.
@@ -29,7 +30,7 @@ impl<const FIRST_US: u64, const BUCKETS: usize> Histogram<FIRST_US, BUCKETS> {
         Duration::from_micros(FIRST_US << place)
     }
 
-    /// Upper bounds, each with the number of durations up to it: cumulative, as Prometheus expects, without the infinite bucket.
+    /// Each bucket's upper bound and cumulative count, as Prometheus expects. The infinite bucket is not included.
     pub fn buckets(&self) -> impl Iterator<Item = (Duration, u64)> + '_ {
         let mut below = 0;
         self.counts.iter().enumerate().map(move |(place, count)| {

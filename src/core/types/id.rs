@@ -1,4 +1,4 @@
-//! Numbers with types of their own, so that they cannot be confused.
+//! Newtypes for ids, indexes and revisions, so that they cannot be mixed up.
 
 use std::fmt;
 
@@ -37,12 +37,12 @@ number!(
     NodeId(u64), "{:x}"
 );
 number!(
-    /// A cluster. Boards of different clusters refuse each other.
+    /// A cluster. Boards of different clusters reject each other's connections.
     ClusterId(u64), "{:x}"
 );
 number!(
-    /// A revision of the store, etcd's `main`: 1 is the empty store, and every change that has an effect adds one. Signed as in
-    /// etcd's API, where -1 means "never compacted".
+    /// A revision of the store, etcd's `main`: 1 is the empty store, and every change that has an effect adds one.
+    /// Signed as in etcd's API, where -1 means "never compacted".
     Revision(i64), "{}"
 );
 number!(
@@ -81,8 +81,8 @@ impl LeaseId {
     }
 }
 
-/// A change of a key: its revision, and its place among that revision's changes. etcd's `revision{main, sub}`. The order is that
-/// of the changes.
+/// A position in history, which identifies one change to a key: a revision, and the index of the change within that
+/// revision. This is etcd's `revision{main, sub}`. Positions sort chronologically.
 #[derive(derive_more::Debug, derive_more::Display)]
 #[debug("{self}")]
 #[display("{main}.{sub}")]
@@ -97,13 +97,12 @@ impl KeyRev {
         KeyRev { main: Revision(main), sub }
     }
 
-    /// The last change that `revision` can have: "at this revision" includes all of it.
+    /// The last possible position in `revision`. A read at this position sees all of that revision's changes.
     pub const fn end_of(revision: Revision) -> KeyRev {
         KeyRev { main: revision, sub: u32::MAX }
     }
 
-    /// The smallest place after this one. For the last place, the result is the same place: a peer may send any value, and none
-    /// may wrap around.
+    /// The next position. It saturates at the maximum instead of wrapping around, because a peer may send any value.
     pub fn next(self) -> KeyRev {
         match (self.sub.checked_add(1), self.main.0.checked_add(1)) {
             (Some(sub), _) => KeyRev { main: self.main, sub },
@@ -113,8 +112,8 @@ impl KeyRev {
     }
 }
 
-/// Identifies a proposal (or a read), so that the proposing member recognizes it when it is applied. Unique over restarts: the
-/// upper 32 bits of `number` are random for each start, and the lower ones count.
+/// Identifies a proposal or a read, so that the proposing member recognizes it when it is applied. Ids are unique
+/// across restarts: the upper 32 bits of `number` are random for each start, and the lower 32 bits are a counter.
 #[derive(derive_more::Debug, derive_more::Display)]
 #[debug("{self}")]
 #[display("{origin}/{number}")]

@@ -1,12 +1,12 @@
-//! The store's table `members`: what a cluster knows about its members, and the settings for all of them.
+//! The rows of the store's `members` table: the details of each member, and the cluster-wide settings.
 //!
 //! ```text
 //! | 0       | 1 ..             |
-//! | version | postcard(fields) |     version 1: the fields up to `incarnation`, up to `level`; 2: all
+//! | version | postcard(fields) |     version 1: up to `incarnation` (member) or `level` (cluster); 2: all fields
 //! ```
 //!
-//! A member's row is stored under its id. Row 0, which is no member's, has the cluster's settings. A row without any field of
-//! version 2 is written as version 1, which builds of level 1 can read.
+//! A member's row is stored under its id. No member has id 0, and that row holds the cluster's settings. A row that
+//! uses none of the version 2 fields is written as version 1, so that members at level 1 can read it.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -25,19 +25,20 @@ pub struct MemberRow {
     pub name: String,
     pub peer_urls: Vec<String>,
     pub client_urls: Vec<String>,
-    /// The newest level that its build knows (`Command::level_known`); 0 before it has served.
+    /// The highest level that the member supports (`Command::level_known`). 0 before it has served.
     pub level: u32,
-    /// A random number of its data directory: tells whether a board with its id also has its data. 0 before it has served.
+    /// A random id of its data directory, used to detect a board that has the member's id but has lost its data. 0
+    /// before it has served.
     pub incarnation: u64,
     /// SHA-256 of its public key, 32 bytes. Empty: it is identified by certificate files.
     pub key: Bytes,
-    /// Identifies its hardware, so that a board is recognized when it comes back without its data. Empty: unknown, or shared with
-    /// another board.
+    /// Identifies its hardware, so that a board is recognized when it comes back without its data. Empty: unknown, or
+    /// shared with another board.
     pub board: Bytes,
     /// The member holds data only, and never votes.
     pub is_replica: bool,
-    /// When it became a voter or learner, in Unix seconds according to the board that caused the change. Only shown to users. 0:
-    /// unknown.
+    /// When it became a voter or learner, in Unix seconds on the clock of the board that caused the change. It is only
+    /// used for display. 0 means unknown.
     pub since_s: u64,
 }
 
@@ -55,23 +56,24 @@ pub struct RoleChange {
     pub why: String,
 }
 
-/// The settings for all members.
+/// The cluster-wide settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRow {
-    /// 0: not set yet. The same holds for the next two.
+    /// This and the next two fields are 0 until they are set.
     pub heartbeat_ms: u32,
     pub election_ms: u32,
-    /// Commands of higher levels are not proposed, because some member would not know them. The level never falls.
+    /// The cluster's protocol level, which never decreases. Commands of higher levels are not proposed, because some
+    /// member could not decode them.
     pub level: u32,
-    /// The most voters. 0: operators decide which members vote, as in etcd.
+    /// The maximum number of voters. 0 means that operators decide which members vote, as in etcd.
     pub voters_max: u32,
     /// A voter that is unreachable for this long is replaced.
     pub replace_after_s: u32,
-    /// The most learners. 0: each member's own setting counts.
+    /// The maximum number of learners. 0 means that each member's own setting applies.
     pub learners_max: u32,
-    /// The number of boards that are forming the cluster. It accepts no writes before all of them have joined. 0: it is formed.
+    /// The number of founding boards. The cluster accepts no writes until all have joined. 0 once it is formed.
     pub forming: u32,
-    /// The cluster that this one was restored from, with its CA and its invitations. 0: none.
+    /// The id of the cluster that this one was restored from, and whose CA and invitations it inherited. 0 if none.
     pub follows: u64,
 }
 
@@ -102,7 +104,7 @@ impl RoleChange {
         encode(ROLE_CHANGE, self)
     }
 
-    /// Anything invalid is ignored, like everything that older builds wrote here.
+    /// Returns `None` for invalid bytes, which includes anything that older versions wrote here.
     pub fn decode(bytes: &[u8]) -> Option<RoleChange> {
         match bytes.split_first() {
             Some((&ROLE_CHANGE, fields)) => decode(fields).ok(),
@@ -112,7 +114,7 @@ impl RoleChange {
 }
 
 impl ClusterRow {
-    /// A value of `forming` that is no real number of boards: the founder is not ready yet to admit the others.
+    /// A sentinel value of `forming`: the founding board is not yet ready to admit the others.
     pub const FORMING_BEGINS: u32 = u32::MAX;
 
     /// Heartbeat interval and election timeout, in milliseconds, if they are set.

@@ -1,4 +1,4 @@
-//! The members of a cluster: voters, learners, and removed ones.
+//! The membership of a cluster: voters, learners and removed members.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use super::NodeId;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     pub voters: BTreeSet<NodeId>,
-    /// They receive the log, but count for no majority.
+    /// Learners receive the log, but do not count towards quorum.
     pub learners: BTreeSet<NodeId>,
     /// Ids of former members. They are never used again, because such a board may have voted.
     pub removed: BTreeSet<NodeId>,
 }
 
-/// A change of one member (Raft thesis 4.1): any majority before it and any majority after it have a member in common.
+/// A single-member change (Raft thesis 4.1). Any majority before the change overlaps with any majority after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
     AddVoter(NodeId),
@@ -47,13 +47,13 @@ impl Membership {
         self.voters.union(&self.learners).copied()
     }
 
-    /// The number of voters that is a majority.
+    /// The quorum size: a majority of the voters.
     pub fn majority(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 
-    /// The membership after `change`. `None` if the change is impossible: the member exists already, does not exist, was removed
-    /// before, is no learner or no voter, or is the last voter.
+    /// Returns the membership after `change`, or `None` if the change is invalid. A change is invalid if it adds an
+    /// existing or removed member, names an unknown member or one with the wrong role, or leaves no voter.
     pub fn with(&self, change: MembershipChange) -> Option<Membership> {
         let mut next = self.clone();
         let fits = match change {

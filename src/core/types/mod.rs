@@ -1,9 +1,9 @@
 //! The types that all modules share: ids, log entries, commands and their outcomes, key ranges, errors, limits.
 //!
-//! Plain data and simple calculations only. These types are stored on disks and sent to peers in postcard's format, so the order
-//! of fields and variants is a format: add at the end, never reorder, never reuse.
+//! This module holds only plain data and simple calculations: no sockets, files, clocks, threads or randomness.
 //!
-//! Not here: sockets, files, clocks, threads, randomness.
+//! The types are stored on disk and sent to peers in postcard's encoding, so the order of fields and variants is part
+//! of the format. Add new ones at the end, and never reorder or reuse them.
 
 mod backoff;
 mod bugs;

@@ -1,7 +1,7 @@
 //! The results of applied commands. They are the same on every member.
 //!
-//! Previous values, and ranges inside a transaction, are not copied into an outcome, because a range can be as large as the
-//! store. The outcome names the place in history where they can be read (`RangeAt`, `KeyRev`).
+//! Previous values, and ranges inside a transaction, are not copied into an outcome, because a range can be as large as
+//! the store. Instead, the outcome gives the position in history where they can be read (`RangeAt`, `KeyRev`).
 
 use super::{AlarmRequest, Error, KeyRev, LeaseId, RangeRequest, Revision};
 
@@ -26,8 +26,8 @@ pub enum Outcome {
     LeasesCheckpointed {
         revision: Revision,
     },
-    /// The alarm that the request concerned. As in etcd, activating an active alarm returns it, and deactivating an inactive one
-    /// does not.
+    /// `touched` is the affected alarm. As in etcd, activating an already active alarm returns it, but deactivating an
+    /// inactive alarm does not.
     Alarm {
         revision: Revision,
         touched: Option<AlarmRequest>,
@@ -36,20 +36,20 @@ pub enum Outcome {
     ClusterChanged {
         revision: Revision,
     },
-    /// The command was refused, and changed nothing.
+    /// The command was rejected and changed nothing.
     Refused(Error),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutOutcome {
     pub revision: Revision,
-    /// The place of the previous value, if that was requested and exists.
+    /// The position of the previous value, if it was requested and exists.
     pub prev: Option<KeyRev>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteOutcome {
-    /// The store's revision afterwards. It is the delete's own if any key was deleted.
+    /// The store's revision afterwards. This is the revision of the delete if any key was deleted.
     pub revision: Revision,
     pub deleted: u64,
     /// Where the previous values can be read, if they were requested.
@@ -72,7 +72,7 @@ pub enum TxnPart {
     Txn { succeeded: bool, parts: Vec<TxnPart> },
 }
 
-/// A range to read at one place in history: the changes up to and including `at` count, and no later ones.
+/// A range to read at a fixed position in history. The read sees all changes up to and including `at`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeAt {
     pub request: RangeRequest,

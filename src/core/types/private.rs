@@ -1,4 +1,5 @@
-//! Keys of the cluster itself, such as invitations. Clients cannot read, watch, compare, write or save them.
+//! Private keys: the cluster's internal keys, such as invitations. Clients cannot read, watch, compare, write or save
+//! them.
 //!
 //! ```text
 //!                 /_solder/        /_solder0
@@ -6,24 +7,24 @@
 //!   [ a range that covers them          )            is seen as two: [     )              [  )
 //! ```
 //!
-//! All requests of clients are checked here. A range that holds only private keys is refused. From a larger range, the private
-//! keys are left out.
+//! All client requests are checked here. A range that covers only private keys is rejected. A larger range is trimmed
+//! or split to exclude them.
 
 use super::{Error, KeyRange, RangeEnd};
 
-/// The beginning of all private keys.
+/// The prefix of all private keys.
 pub const PRIVATE: &[u8] = b"/_solder/";
 
-/// The first key after them.
+/// The first key after all private keys.
 const BEHIND: &[u8] = b"/_solder0";
 
-/// The part of a range that a client sees.
+/// The part of a range that is visible to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
     /// The whole range.
     Whole,
     Part(KeyRange),
-    /// In the order of keys.
+    /// The parts before and after the private keys.
     Parts(KeyRange, KeyRange),
 }
 

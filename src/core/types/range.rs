@@ -42,7 +42,8 @@ impl KeyRange {
         KeyRange::new(b"\0", b"\0")
     }
 
-    /// The first valid key after `key`, where the next page of a range starts. A key of the maximum length cannot be extended.
+    /// The first valid key after `key`, where the next page of a range starts. A key of the maximum length cannot be
+    /// extended.
     pub fn key_after(key: &[u8]) -> Bytes {
         if key.len() == super::limits::KEY_BYTES_MAX && key.iter().any(|byte| *byte != 0xff) {
             KeyRange::prefix(key).range_end
@@ -72,17 +73,17 @@ impl KeyRange {
         }
     }
 
-    /// Tells whether the range is written as a single key, rather than as a range that happens to hold one.
+    /// Returns whether the range is written as a single key, rather than as a range that happens to hold one.
     pub fn is_single(&self) -> bool {
         self.range_end.is_empty()
     }
 
-    /// Tells whether the range can hold no key.
+    /// Returns whether no key can be in the range.
     pub fn is_empty(&self) -> bool {
         matches!(self.end(), RangeEnd::Before(end) if end <= &self.key[..])
     }
 
-    /// The keys that are in both ranges; `None`: there can be none.
+    /// The intersection of two ranges, or `None` if it is empty.
     pub fn overlap(&self, other: &KeyRange) -> Option<KeyRange> {
         for (one, all) in [(self, other), (other, self)] {
             if one.is_single() {

@@ -1,11 +1,13 @@
-//! The starts of a member. Each has a number and a random mark. Storage that went back in time is detected because some marks are
-//! missing.
+//! Detects rolled-back storage, such as an SD card restored from an old image.
+//!
+//! Every start of a member gets a sequence number and a random mark. If other members remember a start that is missing
+//! from the member's own list, its storage was rolled back.
 
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-/// A start of a member. The default means none.
+/// One start of a member's process. The default value means no start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
     /// The first start has number 1.
@@ -23,13 +25,13 @@ impl Start {
 pub struct Starts(VecDeque<Start>);
 
 impl Starts {
-    /// Older starts are forgotten. A card image that is older than this many starts is detected by its log.
+    /// The number of starts to keep. An SD card image that is more starts behind than this is detected by its Raft log.
     pub const KEPT: usize = 64;
 
-    /// More starts than a board has between two copies of its card: one every minute for a year makes half as many.
+    /// An upper bound on the starts that a rollback can lose. One start per minute for a year is half of this.
     const LOST_MAX: u64 = 1 << 20;
 
-    /// In the order of their numbers.
+    /// Builds the list from starts in ascending order of their numbers.
     pub fn new(starts: impl IntoIterator<Item = Start>) -> Starts {
         let mut list = Starts::default();
         starts.into_iter().for_each(|start| list.push(start));
@@ -50,8 +52,8 @@ impl Starts {
         self.push(Start { number: self.last().number.saturating_add(1), mark });
     }
 
-    /// Called when storage that went back in time has all its data again. Starts that others remember and this list lacks no
-    /// longer count: the current start gets a higher number than they have.
+    /// Resets the list once rolled-back storage has recovered all its data. The current start gets a number above any
+    /// that other members remember, so the lost starts no longer count as missing.
     pub fn begin_anew(&mut self) {
         if let Some(last) = self.0.pop_back() {
             let number = last.number.saturating_add(Starts::LOST_MAX);
@@ -66,7 +68,7 @@ impl Starts {
         self.0.push_back(start);
     }
 
-    /// Tells whether this list lacks a start that it should have. A start that is older than all in the list proves nothing.
+    /// Returns whether `start` is missing from this list. A start that is older than the whole list does not count.
     pub fn lacks(&self, start: Start) -> bool {
         let is_kept = |oldest: &Start| start.number >= oldest.number;
         start != Start::NONE && self.0.front().is_some_and(is_kept) && !self.0.contains(&start)

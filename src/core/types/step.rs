@@ -1,21 +1,21 @@
-//! Hooks with which tests end a process as a power cut would, make it wait, or shorten its waits.
+//! Test hooks that crash the process as a power failure would, pause it, or shorten its timeouts.
 
 use std::time::Duration;
 
-/// Marks that one step is done and the next one is not. Does nothing in a released build. In a build for tests, the process ends
-/// here if `SOLDER_TEST_DIE_AT` in its environment has this name.
+/// Marks a crash point between two steps. With the `testing` feature, the process aborts here if the environment
+/// variable `SOLDER_TEST_DIE_AT` equals `name`. Otherwise this does nothing.
 pub fn step(name: &str) {
     #[cfg(feature = "testing")]
     if std::env::var("SOLDER_TEST_DIE_AT").is_ok_and(|at| at == name) {
-        // Ends at once, like kill -9: nothing more is written or closed.
+        // Exit immediately, like kill -9, without writing or closing anything.
         std::process::abort();
     }
     #[cfg(not(feature = "testing"))]
     let _ = name;
 }
 
-/// In a build for tests, waits here while `SOLDER_TEST_HOLD_AT` in the environment is `NAME=FILE` and that file exists. Creates
-/// `FILE.reached` first, so that the test knows.
+/// Marks a pause point. With the `testing` feature, the process waits here while `SOLDER_TEST_HOLD_AT` is `NAME=FILE`
+/// and that file exists. It first creates `FILE.reached` to notify the test.
 pub fn hold(name: &str) {
     #[cfg(feature = "testing")]
     if let Ok(at) = std::env::var("SOLDER_TEST_HOLD_AT")
@@ -34,7 +34,7 @@ pub fn hold(name: &str) {
     let _ = name;
 }
 
-/// Returns one of the product's long waits unchanged. A build for tests divides it by `SOLDER_TEST_SPEEDUP` from the environment.
+/// Returns a long timeout unchanged. With the `testing` feature, divides it by `SOLDER_TEST_SPEEDUP` if that is set.
 pub fn scaled(wait: Duration) -> Duration {
     #[cfg(feature = "testing")]
     if let Some(factor) = std::env::var("SOLDER_TEST_SPEEDUP").ok().and_then(|text| text.parse().ok()) {

@@ -1,12 +1,15 @@
-//! etcd's users and roles, as all members have them. One row of the store's table `members` holds them: `USERS`, which is the id of
-//! no member. So they are in snapshots and in the state's hash, and a board that catches up gets them.
+//! etcd's users and roles, replicated on all members.
+//!
+//! They are stored in one row of the `members` table, under the reserved id `USERS`. That makes them part of snapshots,
+//! of the state hash, and of the data that a board receives when it catches up.
 //!
 //! ```text
 //! | 0       | 1 ..                                                |
 //! | version | postcard(is_enabled, revision, since, users, roles) |     version = 1; no row: `AuthState::default()`
 //! ```
 //!
-//! The rules and their order are etcd's (server/auth/store.go). Every change raises the auth revision, except for one: enabling.
+//! The rules and the order of checks are etcd's (server/auth/store.go). Every change increments the auth revision,
+//! except for enabling authentication.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,21 +17,21 @@ use serde::{Deserialize, Serialize};
 
 use super::{Bytes, DecodeError, KeyRange, NodeId, RangeEnd, limits};
 
-/// The row's place in the table `members`.
+/// The id of the row in the `members` table. No member has this id.
 pub const USERS: NodeId = NodeId(u64::MAX);
 
 const VERSION: u8 = 1;
 
-/// The user without which authentication cannot be enabled, and the role that may do everything.
+/// The name of both the root user, which must exist to enable authentication, and the role that may do everything.
 pub const ROOT: &str = "root";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthState {
-    // The store reads only these two for each write.
+    // The store decodes only the first two fields to check a write.
     pub is_enabled: bool,
-    /// Begins with 1, and is raised by each change.
+    /// The auth revision. It starts at 1 and is incremented by each change.
     pub revision: u64,
-    /// The revision at which authentication was last disabled: logins before it have ended.
+    /// The revision at which authentication was last disabled. Earlier logins are invalid.
     pub since: u64,
     pub users: BTreeMap<String, User>,
     /// The permissions of each role, in the order of their ranges.
@@ -40,11 +43,11 @@ pub struct User {
     /// `None`: the user has no password, and needs a client certificate.
     pub password: Option<PasswordHash>,
     pub roles: BTreeSet<String>,
-    /// The revision at which the password was set: logins before it have ended.
+    /// The revision at which the password was set. Earlier logins are invalid.
     pub since: u64,
 }
 
-/// bcrypt's text, such as `$2b$10$..`.
+/// A bcrypt hash string, such as `$2b$10$..`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 // The hash must never appear in a log.
 #[debug("PasswordHash")]
@@ -57,7 +60,7 @@ pub struct Permission {
     pub writes: bool,
 }
 
-/// A change of users, roles or the switch itself.
+/// A change to users or roles, or enabling or disabling authentication.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuthChange {
     Enable,
@@ -98,7 +101,7 @@ pub enum AuthChange {
     },
 }
 
-/// Why a request about users, or of a user, was refused. The texts are etcd's.
+/// Why authentication, authorization or a user management request failed. The messages are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
     #[error("etcdserver: root user does not exist")]
@@ -137,10 +140,10 @@ pub enum AuthError {
     InvalidToken,
     #[error("etcdserver: permission denied")]
     Denied,
-    /// Users or roles have changed since the request was allowed.
+    /// Users or roles have changed since the request was authorized.
     #[error("etcdserver: revision of auth store is old")]
     OldRevision,
-    /// Not of etcd: all users and roles together need more than `limits::USERS_BYTES_MAX`.
+    /// The users and roles would exceed `limits::USERS_BYTES_MAX`. etcd has no such error.
     #[error("etcdserver: too many users and roles: their names, roles and ranges may have 256 KiB in all")]
     TooManyUsers,
 }
@@ -166,7 +169,8 @@ impl AuthState {
         Ok(gate)
     }
 
-    /// Refuses a write that was allowed under another revision. 0: it was allowed because authentication was disabled.
+    /// Rejects a write that was authorized at an older auth revision. An `allowed_at` of 0 means that authentication
+    /// was disabled at the time.
     pub fn check_gate((is_enabled, revision): (bool, u64), allowed_at: u64) -> Result<(), AuthError> {
         match allowed_at {
             _ if !is_enabled => Ok(()),
@@ -238,7 +242,7 @@ impl AuthState {
         Ok(true)
     }
 
-    /// root's role needs not exist.
+    /// Grants a role. The root role can be granted even if it was never created.
     fn grant_role(&mut self, user: &str, role: &str) -> Result<bool, AuthError> {
         let user = self.users.get_mut(user).ok_or(AuthError::UserNotFound)?;
         if role != ROOT && !self.roles.contains_key(role) {
@@ -296,18 +300,18 @@ impl AuthState {
         Ok(true)
     }
 
-    /// Does the user have root's role?
+    /// Returns whether the user has the root role.
     pub fn is_root(&self, user: &str) -> bool {
         self.users.get(user).is_some_and(|user| user.roles.contains(ROOT))
     }
 
-    /// Is a login of this user at this revision still good? It ends with the user, with a new password, and when authentication is
-    /// disabled.
+    /// Returns whether a login made at auth revision `at` is still valid. Deleting the user, changing the password and
+    /// disabling authentication all invalidate it.
     pub fn is_login_valid(&self, user: &str, at: u64) -> bool {
         self.is_enabled && at >= self.since && self.users.get(user).is_some_and(|user| at >= user.since)
     }
 
-    /// May the user read any key of the range?
+    /// Returns whether the user may read at least one key of the range.
     pub fn reads_some(&self, user: &str, range: &KeyRange) -> bool {
         let roles = self.users.get(user).into_iter().flat_map(|user| &user.roles);
         let permissions = roles.filter_map(|role| self.roles.get(role)).flatten();
@@ -315,7 +319,8 @@ impl AuthState {
             || permissions.filter(|known| known.reads).any(|known| known.range.overlap(range).is_some())
     }
 
-    /// May the user read, or write, each key of the range? Several permissions may cover it together.
+    /// Returns whether the user may read (or, with `writes`, write) every key of the range. Several permissions may
+    /// cover the range together.
     pub fn permits(&self, user: &str, range: &KeyRange, writes: bool) -> bool {
         let Some(user) = self.users.get(user) else { return false };
         if user.roles.contains(ROOT) {
@@ -329,9 +334,9 @@ impl AuthState {
     }
 }
 
-/// Do the ranges, in the order of their beginnings, cover all keys of `wanted`?
+/// Returns whether `ranges`, which must be sorted by start key, cover all keys of `wanted`.
 fn is_covered(wanted: &KeyRange, ranges: &[&KeyRange]) -> bool {
-    // An empty range holds no key; etcd refuses it like its first key.
+    // An empty range holds no key, but etcd checks it like its start key.
     if wanted.is_single() || wanted.is_empty() {
         return ranges.iter().any(|range| range.contains(&wanted.key));
     }
@@ -344,7 +349,7 @@ fn is_covered(wanted: &KeyRange, ranges: &[&KeyRange]) -> bool {
         match range.end() {
             RangeEnd::Open => return true,
             RangeEnd::Before(end) if end > &reached[..] => reached = end.to_vec(),
-            // The next key after a single one is the same with a zero.
+            // The successor of a key is that key with a zero byte appended.
             RangeEnd::Single if range.key[..] == reached[..] => reached.push(0),
             _ => {}
         }
@@ -363,7 +368,7 @@ fn body(bytes: &[u8]) -> Result<&[u8], DecodeError> {
     }
 }
 
-/// Is there room for them in every message and snapshot?
+/// Checks that the encoded users and roles are small enough to fit into every message and snapshot.
 pub fn check_size(encoded: &Bytes) -> Result<(), AuthError> {
     if encoded.len() > limits::USERS_BYTES_MAX { Err(AuthError::TooManyUsers) } else { Ok(()) }
 }
@@ -465,7 +470,7 @@ mod tests {
         assert!(!state.permits("nobody", &range("a", ""), false));
     }
 
-    /// Compared with looking at each key, for all ranges over a few keys.
+    /// Compares `is_covered` with a key-by-key check, for all ranges over a few keys.
     #[test]
     fn what_is_covered_is_permitted_key_by_key() {
         let keys = ["a", "a\0", "b", "b\0", "c"];
