@@ -1,4 +1,5 @@
-//! The part of a member that devices, services, DNS, MQTT and pigpio may use: keys, leases, and who is in the cluster.
+//! `Cluster`: the narrow interface to a member that devices, services, DNS, MQTT and pigpio use. It covers keys, leases
+//! and the member list.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +14,7 @@ use crate::{
     types::{Command, Error, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest},
 };
 
-/// The only watch on a stream of `Cluster::follow`.
+/// The id of the single watch on a stream returned by `Cluster::follow`.
 const FOLLOWED: WatchId = WatchId(0);
 
 /// Methods that only forward a call are documented on [`Member`].
@@ -36,7 +37,7 @@ impl Cluster {
         self.0.id()
     }
 
-    /// Grows with each start of this member.
+    /// A counter that increases each time this member starts.
     pub fn start_number(&self) -> u64 {
         self.0.engine.identity.starts.last().number
     }
@@ -45,19 +46,19 @@ impl Cluster {
         self.0.name()
     }
 
-    /// The host's name, if the board has kept an older one: see `startup::board_name`.
+    /// The current host name, if it has changed and the board has kept its old name. See `startup::board_name`.
     pub fn host_alias(&self) -> Option<String> {
         let before = self.0.engine.written(|identity| identity.host_name.clone())?;
         self.0.engine.options.host_name.clone().filter(|now| *now != before)
     }
 
-    /// The name under which the cluster may still have the keys of this board's devices, because they have not been moved since the
-    /// board got its present name. It survives restarts until `forget_former_name`.
+    /// The board's previous name, if its device keys may not have been moved to the new name yet. The value survives
+    /// restarts until `forget_former_name` is called.
     pub fn former_name(&self) -> Option<String> {
         self.0.engine.written(|identity| identity.former_name.clone())
     }
 
-    /// Call this once the cluster has the keys of this board's devices under its present name.
+    /// Call this once the board's device keys have been moved to its current name.
     pub fn forget_former_name(&self) {
         if self.former_name().is_some()
             && let Err(error) = self.0.engine.rewrite(|identity| identity.former_name = None)
@@ -72,7 +73,7 @@ impl Cluster {
         self.0.named_members()
     }
 
-    /// Waits until there are other members or names than these. It looks at ticks only.
+    /// Waits until the members or their names differ from `known`. Checks once per tick.
     pub async fn members_change(&self, known: &BTreeMap<NodeId, String>) {
         let is_news = |core: &mut Core| !names(core).eq(known.iter().map(|(id, name)| (*id, name.as_str())));
         self.0.engine.until_seen_at_a_tick(is_news).await;
@@ -83,7 +84,7 @@ impl Cluster {
         Ok(self.0.members(false).await?.into_iter().map(|member| (member.name, member.peer_urls)).collect())
     }
 
-    /// Waits until the presence of a leader differs from `had`.
+    /// Waits until this member loses its leader (`had` is true) or learns of a leader (`had` is false).
     pub async fn leader_change(&self, had: bool) {
         self.0.engine.until(|core| core.leader().is_some() != had).await;
     }
@@ -139,7 +140,7 @@ impl Cluster {
         self.0.read_matching(range, revision, matches).await
     }
 
-    /// Like `read_here`, with a stream of all later changes.
+    /// Like `read_here`, but also returns a stream of all later changes.
     pub async fn follow(&self, range: KeyRange) -> Result<(Vec<RevRecord>, WatchStream), Error> {
         let (rows, revision) = self.read_here(range.clone()).await?;
         Ok((rows, self.watch_after(range, revision)?))

@@ -1,32 +1,34 @@
-//! A running member: `replica` with its log, store, clock and watchers.
+//! A running cluster member: connects the `replica` state machine to the WAL, the store, the clock and watchers.
 //!
 //! ```text
 //!    main thread                                      wal thread      append, sync
 //!   +------------------------------------------+ ---> store thread    apply, read
-//!   | doors --> Member --> engine --> Replica  |      flush thread    LMDB
-//!   |             ^          |  lessor, hub    | <--- all that they report, in one inbox
+//!   | API   --> Member --> engine --> Replica  |      flush thread    LMDB
+//!   |             ^          |  lessor, hub    | <--- reports from all threads, in one inbox
 //!   +-------------|----------+-----------------+
-//!                 answers
+//!                responses
 //! ```
 //!
-//! | layer, from the top | holds |
+//! | layer, from the top | contents |
 //! |---|---|
-//! | `startup` | from a data directory to a running member; restore, defragment and force a new cluster while none runs |
-//! | `access` | how other machines use the store: accesses, phones |
+//! | `startup` | opening a data directory; offline restore, defragment and force-new-cluster |
+//! | `access` | access tokens for other machines and phones |
 //! | `joining` | how boards become members, and how members find each other |
-//! | `trust` | the CA key, renewed keys, certificates for https |
-//! | `requests` | what clients and other members can ask of a running member |
-//! | `engine` | the main thread: its loop, and all that a member knows and decides |
-//! | `threads` | the threads for log, store and flush, and how they exchange jobs and reports with the engine |
-//! | `board` | what this board is, and how it was told to run: options, data directory, hardware, addresses |
+//! | `trust` | the CA key, key renewal, HTTPS certificates |
+//! | `requests` | handlers for requests from clients and other members |
+//! | `engine` | the main thread's event loop and the member's state |
+//! | `threads` | the WAL, store and flush threads, and the jobs and reports they exchange with the engine |
+//! | `board` | this board's options, data directory, hardware id and addresses |
 //!
 //! A layer imports only those below it: see `tests/project/layers.rs`.
 //!
-//! - Nothing is acknowledged that the log has not synced; after a failed sync nothing is acknowledged at all.
-//! - Nothing on the main thread waits for a disk.
-//! - Memory is bounded by `Options`, whatever clients do.
+//! Invariants:
 //!
-//! Not here: sockets, HTTP, permissions.
+//! - A write is acknowledged only after the WAL has synced it. After a failed sync, nothing is acknowledged.
+//! - The main thread does not wait for the disk.
+//! - `Options` bounds memory use, regardless of what clients do.
+//!
+//! Sockets, HTTP and permission checks live in other modules.
 
 mod access;
 mod board;

@@ -1,4 +1,4 @@
-//! A lease that lasts as long as this process: parts of this board keep their keys on it.
+//! A lease that is kept alive while this process runs. Components of this board attach their keys to it.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,10 @@ use crate::{
     types::{Error, LeaseId},
 };
 
-/// The pause after a failure.
+/// The delay before a retry after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// It sends and writes nothing by itself: its owner calls `start` whenever something is due.
+/// Tracks the lease and its next renewal. It has no background task: the owner calls `start` when a renewal is due.
 pub struct OwnLease {
     cluster: Cluster,
     ttl: Duration,
@@ -20,17 +20,17 @@ pub struct OwnLease {
     job: Option<Job<Result<LeaseId, Error>>>,
 }
 
-/// What came of a grant or a renewal.
+/// The result of an attempt to grant or renew the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseNews {
-    /// There is a new lease, without any keys.
+    /// A new lease was granted. It has no keys yet.
     New,
     Renewed,
     Failed,
 }
 
 impl OwnLease {
-    /// Its keys disappear this long after this board has.
+    /// The lease's keys expire `ttl` after this board goes offline.
     pub fn new(cluster: Cluster, ttl: Duration) -> OwnLease {
         OwnLease { cluster, ttl, id: None, due: Instant::now(), job: None }
     }
@@ -39,7 +39,7 @@ impl OwnLease {
         self.id
     }
 
-    /// Grants or renews the lease if that is due. Without a leader it would only fail.
+    /// Starts granting or renewing the lease if that is due. The attempt fails if there is no leader.
     pub fn start(&mut self) {
         if self.job.is_none() && Instant::now() >= self.due {
             let (cluster, id, ttl) = (self.cluster.clone(), self.id, self.ttl);
@@ -47,17 +47,17 @@ impl OwnLease {
         }
     }
 
-    /// When `start` has something to do.
+    /// When to call `start` next. Returns `None` while an attempt is in progress.
     pub fn due(&self) -> Option<Instant> {
         self.job.is_none().then_some(self.due)
     }
 
-    /// There is a leader again, so there is no reason to wait.
+    /// Makes the next attempt due immediately. Call this when the cluster has a leader again.
     pub fn hurry(&mut self) {
         self.due = Instant::now();
     }
 
-    /// Waits for what `start` has begun. Cancel-safe.
+    /// Waits for the result of the attempt that `start` began. Cancel-safe.
     pub async fn news(&mut self) -> LeaseNews {
         let result = finished(&mut self.job).await;
         match result {
@@ -73,7 +73,7 @@ impl OwnLease {
         }
     }
 
-    /// Its keys could not be written.
+    /// Schedules a retry after a failed renewal or a failed write of the lease's keys.
     pub fn failed(&mut self, error: &Error) {
         if *error == Error::LeaseNotFound {
             self.id = None;

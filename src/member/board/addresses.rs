@@ -1,5 +1,8 @@
-//! This board's address as others can reach it: the source address of its packets to them. The system's routes tell it without
-//! sending anything. Also the places where other boards may be found if their addresses do not work.
+//! Finds the addresses at which other hosts can reach this board: the source addresses of its packets to them. They
+//! come from the routing table, so no packets are sent. Also guesses URLs for other boards whose known addresses do not
+//! work.
+//!
+//! In this file, a "card" is a network interface.
 
 use std::{
     fs,
@@ -37,8 +40,8 @@ pub fn is_of_this_machine(url: &str) -> bool {
     url.is_loopback() || url.host.parse().is_ok_and(is_own_address)
 }
 
-/// Does this address mean the same on another board? A link-local address does not, because it does not say on which link.
-/// (Loopback is not checked here.)
+/// Returns whether this address is meaningful to another board. An IPv6 link-local address is not, because it does not
+/// identify its link. Loopback is not checked here.
 pub fn can_be_told(address: &IpAddr) -> bool {
     let is_of_one_link = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
     !address.is_unspecified() && !is_of_one_link
@@ -52,12 +55,12 @@ pub fn address_outward() -> Option<IpAddr> {
     by_default.find(|address| !address.is_loopback()).or_else(neighbourly).or_else(last)
 }
 
-/// The same for IPv4 only.
+/// Like `address_outward`, but for IPv4 only.
 pub(in crate::member) fn address_of_neighbour() -> Option<Ipv4Addr> {
     v4(address_towards(ANYBODY_V4)).or_else(by_neighbours)
 }
 
-/// One address in each network where neighbours can be asked by mDNS. IPv6 addresses are used only if there is no IPv4.
+/// One address in each network where mDNS queries can be sent. IPv6 addresses are used only if there is no IPv4.
 pub fn addresses_towards_neighbours() -> Vec<IpAddr> {
     let found = distinct(address_of_neighbour().into_iter().chain(of_cards_v4()).map(IpAddr::V4));
     if found.is_empty() { of_cards_v6() } else { found }
@@ -69,7 +72,7 @@ pub fn addresses() -> Vec<IpAddr> {
     distinct(address_outward().into_iter().chain(of_cards).chain(of_cards_v6()))
 }
 
-/// Each of them once, where it comes first.
+/// Removes duplicates, keeping the first occurrence of each item.
 pub(crate) fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
     let mut found = Vec::new();
     for one in all {
@@ -94,13 +97,14 @@ pub fn networks() -> Vec<Network> {
     one_of_each(of_v4, of_v6, address_outward())
 }
 
-/// A card may have several addresses. The one that other networks see comes first, and one that was given by no router last.
+/// Picks one address per interface. Prefers the `outward` address, and uses a link-local IPv4 address only if there is
+/// no other IPv4 address.
 fn one_of_each(mut of_v4: Vec<Network>, of_v6: Vec<Network>, outward: Option<IpAddr>) -> Vec<Network> {
     let is_spare = |address: IpAddr| matches!(address, IpAddr::V4(address) if address.is_link_local());
     of_v4.sort_by_key(|network| (Some(network.address) != outward, is_spare(network.address)));
     let mut found: Vec<Network> = Vec::new();
     for network in of_v4.into_iter().chain(of_v6) {
-        // Two cards in one network have the same route, and so the same address.
+        // Two interfaces in one network have the same route, and therefore the same source address.
         if !found.iter().any(|known| known.card == network.card || known.address == network.address) {
             found.push(network);
         }
@@ -108,7 +112,7 @@ fn one_of_each(mut of_v4: Vec<Network>, of_v6: Vec<Network>, outward: Option<IpA
     found
 }
 
-/// A network of boards may have no router, and so no default route.
+/// The fallback for a network without a router, and therefore without a default route.
 fn by_neighbours() -> Option<Ipv4Addr> {
     let everybody = IpAddr::V4(Ipv4Addr::new(224, 0, 0, 251));
     v4(address_towards(everybody)).or_else(|| of_cards_v4().first().copied())
@@ -121,7 +125,7 @@ fn v4(address: Option<IpAddr>) -> Option<Ipv4Addr> {
     }
 }
 
-/// The addresses in directly connected networks. The route to any host of a network tells the address; nothing is sent.
+/// This board's addresses in directly connected networks. Each comes from a route lookup, which sends nothing.
 fn of_cards_v4() -> Vec<Ipv4Addr> {
     let table = fs::read_to_string(ROUTES_V4).unwrap_or_default();
     let networks = networks_v4(&table).into_iter();
@@ -170,7 +174,7 @@ fn addresses_v6(table: &str) -> Vec<Network> {
     found.into_iter().map(network).collect()
 }
 
-/// A host without a name in the network's DNS may have one by mDNS.
+/// Suffixes to try for a host name. A host that is not in the network's DNS may still be found by mDNS.
 const SUFFIXES: [&str; 2] = [".local", ""];
 
 /// The URLs at which a board of this name may be found if its host has the same name.

@@ -1,20 +1,22 @@
-//! A member's files.
+//! The data directory: its layout, its lock, and the member's identity in `member.toml`.
 //!
 //! ```text
 //!   data-dir/        0700
-//!     LOCK           held (flock) by the process that serves; holds its pid, for the message to a second one
-//!     member.toml    format, ids, name, incarnation, the latest starts: written before anything else is made
+//!     LOCK           held (flock) by the serving process; contains its pid, for a second process's error message
+//!     member.toml    format, ids, name, incarnation, recent starts; written before anything else is created
 //!     wal/  db/      see `wal` and `store`
 //!     devices.toml   commands for this board's devices that the cluster does not have yet: see `devices`
 //!     devices.live   the outputs' state since this boot; past/ has their history: see `devices`
-//!     services.toml  what this board serves, in whatever cluster it is: see `services`
-//!     tls/           this board's keys and certificates, where boards join by a URL: see `peer`
+//!     services.toml  this board's services, independent of its cluster: see `services`
+//!     tls/           this board's keys and certificates, if boards join by URL: see `peer`
 //! ```
 //!
-//! A crash while the directory is made leaves `LOCK`, perhaps `member.toml.new`, or a complete `member.toml`: the next start
-//! continues from there. `clear` first renames `member.toml` to `member.toml.old`, and the next start removes what is left.
-//! `tls/` may exist before the board is a member, because it joins with the key in there. If there are other files and no
-//! `member.toml`, the directory is not Solder's and is not touched.
+//! A crash during creation leaves `LOCK`, and possibly `member.toml.new` or a complete `member.toml`. The next start
+//! continues from there. `clear` first renames `member.toml` to `member.toml.old`, so that after a crash the next start
+//! can delete what is left.
+//!
+//! `tls/` may exist before the board is a member, because the board needs its key to join. A directory that has other
+//! files but no `member.toml` is not Solder's, and is not touched.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
@@ -34,7 +36,7 @@ use crate::{
 
 use super::open_error::OpenError;
 
-/// The format that this build writes, and the newest that it reads.
+/// The format that this version writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 
 const LOCK: &str = "LOCK";
@@ -45,7 +47,7 @@ const MEMBER_OLD: &str = "member.toml.old";
 const TLS: &str = "tls";
 const WAL: &str = "wal";
 const DB: &str = "db";
-/// It belongs to the member, although another layer writes it.
+/// These files belong to the member, although another layer writes them.
 const DEVICES: [&str; 2] = ["devices.toml", "devices.toml.new"];
 /// Other layers write these too. They belong to the board, and stay when the member is cleared.
 const OF_BOARD: [&str; 5] = ["services.toml", "services.toml.new", "devices.live", "past", "console"];
@@ -64,19 +66,21 @@ pub(in crate::member) struct Identity {
     pub(in crate::member) host_name: Option<String>,
     /// The name under which the cluster may still have the keys of this board's devices.
     pub(in crate::member) former_name: Option<String>,
-    /// The board has joined to take the place of the member of this name, and that is not decided yet.
+    /// The name of the member that this board has joined to replace, while the replacement is still undecided.
     pub(in crate::member) replaces: Option<String>,
-    /// Drawn when the directory is made. A board with the same ids and another incarnation has lost its data.
+    /// A random number chosen when the directory is created. A board with the same ids but a different incarnation has
+    /// lost its data.
     pub(in crate::member) incarnation: u64,
-    /// The id of the new cluster that is being made of this data (see `force_new_cluster`).
+    /// The id of the new cluster while this data is being converted (see `force_new_cluster`).
     pub(in crate::member) becomes: Option<ClusterId>,
-    /// The `force-new-cluster` in the config file or the environment has acted. A start without the setting resets this.
+    /// A `force-new-cluster` setting in the config file or the environment has already taken effect. Starting without
+    /// the setting resets this.
     pub(in crate::member) is_forced: bool,
     /// When this member founded its cluster, alone or with others, in Unix seconds by its own clock. 0: it did not, or the time
     /// is unknown.
     pub(in crate::member) founded_s: u64,
-    /// The starts of this member; the last one is the running process. Empty: none was counted yet, or the last one could not
-    /// be written.
+    /// This member's recent process starts. The last one is the running process. Empty if no start has been recorded
+    /// yet, or if the last one could not be written.
     pub(in crate::member) starts: Starts,
 }
 
@@ -88,7 +92,7 @@ struct Written {
     member_id: String,
     name: String,
     host_name: Option<String>,
-    /// Earlier builds ignore these two, and leave them out when they write this file.
+    /// Older versions ignore this field and the next, and drop them when they write this file.
     former_name: Option<String>,
     replaces: Option<String>,
     /// Absent in directories of 0.1.0.
@@ -97,7 +101,7 @@ struct Written {
     is_forced: Option<bool>,
     /// Absent where `Identity` has 0.
     founded_s: Option<u64>,
-    /// Each as `number-mark`, in hexadecimal. Absent in directories of earlier builds.
+    /// Each start as `number-mark`, in hexadecimal. Absent in directories from older versions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     starts: Vec<String>,
 }
@@ -115,7 +119,7 @@ pub struct DataDir {
     _lock: FileLock,
 }
 
-/// Makes the directory if it does not exist, and locks it. In a directory that is not Solder's no lock file is made.
+/// Creates the directory if it does not exist, and locks it. Creates no lock file in a directory that is not Solder's.
 pub fn claim(path: &Path) -> Result<DataDir, OpenError> {
     make(path)?;
     if !forget_unfinished(path, has_data(path)) {
@@ -175,7 +179,7 @@ impl DataDir {
         self.path.join(WAL)
     }
 
-    /// The identity in `member.toml`; in an empty directory, `founder` is written there and returned.
+    /// Reads the identity from `member.toml`. In an empty directory, writes and returns the result of `founder`.
     pub(in crate::member) fn identity(
         &self,
         founder: impl FnOnce() -> Identity,
@@ -204,8 +208,8 @@ impl DataDir {
         Ok(identity)
     }
 
-    /// Counts another start of this member. Peers remember it, so it is durable before any of them learns of it. If the disk
-    /// has no room for it, the member runs without a count.
+    /// Records another start of this member. Peers remember it, so it must be durable before they learn of it. If the
+    /// write fails, for example on a full disk, the member runs without a start count.
     pub(in crate::member) fn count_start(&self, mut identity: Identity) -> Identity {
         identity.starts.begin(draw());
         if let Err(error) = self.write(&identity) {
@@ -219,8 +223,8 @@ impl DataDir {
         identity
     }
 
-    /// See `Starts::begin_anew`. If it cannot be written, peers that were off for long may take this member's storage for old
-    /// once more, and it is refilled again.
+    /// Resets the list of starts (see `Starts::begin_anew`). If the write fails, peers that were offline for a long
+    /// time may again conclude that this member's storage was rolled back, and the leader repairs it again.
     pub(in crate::member) fn begin_starts_anew(&self, identity: &mut Identity) {
         identity.starts.begin_anew();
         if let Err(error) = self.write(identity) {
@@ -285,17 +289,18 @@ pub(in crate::member) fn is_ours(name: &str) -> bool {
     of_member.iter().chain(&DEVICES).chain(&OF_BOARD).any(|ours| *ours == name)
 }
 
-/// Does this data directory belong to a member? Then the settings for a first start do not count.
+/// Returns whether this data directory belongs to a member. If it does, the settings for a first start are ignored.
 pub fn has_data(data_dir: &Path) -> bool {
     data_dir.join(MEMBER).exists()
 }
 
-/// Draws an incarnation. 0 means that there is none.
+/// A random nonzero number for incarnations and ids, where 0 means none.
 pub(in crate::member) fn draw() -> u64 {
     fastrand::u64(1..)
 }
 
-/// A file that can only be there if a member is, or if the directory is not Solder's.
+/// Finds a file that should not exist before the board is a member. Without `member.toml`, such a file means that the
+/// directory is not Solder's.
 fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
     let failed = |error| io_error(path, "cannot be listed", &error);
     for file in fs::read_dir(path).map_err(failed)? {
@@ -384,7 +389,7 @@ fn lock(path: &Path) -> Result<FileLock, OpenError> {
         Ok(lock) => {
             let mut file: &File = &lock;
             let noted = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
-            // The process id is only for the error message of a second process. A copy-on-write disk may have no room for it.
+            // The pid is only for a second process's error message. A full copy-on-write disk may reject the write.
             noted.unwrap_or_else(|error| {
                 log::debug!("{} does not hold this process's id: {error}", name.display())
             });
@@ -404,7 +409,7 @@ fn lock(path: &Path) -> Result<FileLock, OpenError> {
     }
 }
 
-/// The result of removing a file or folder that may not exist.
+/// Treats "not found" as success when removing a file or directory.
 pub(crate) fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::system::write_whole;
 
-/// `None`: there is no such file.
+/// Returns `None` if the file does not exist.
 pub(crate) fn read(folder: &Path, name: &str) -> Result<Option<String>, String> {
     match fs::read_to_string(folder.join(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -1,5 +1,5 @@
-//! An id of this board's hardware: its serial number, else the address of its network card. By it the cluster recognises a
-//! board that comes back without its data. Safety does not depend on it.
+//! This board's hardware id: its serial number, or else its MAC address. The cluster uses the id to recognize a board
+//! that returns without its data. Safety does not depend on it.
 
 use std::{fs, path::Path};
 
@@ -11,18 +11,18 @@ use crate::types::Bytes;
 const BOARD_SERIALS: [&str; 2] =
     ["/proc/device-tree/serial-number", "/sys/firmware/devicetree/base/serial-number"];
 
-/// The same for a PC. Some makers write no serial number there.
+/// The file with a PC's serial number. Some manufacturers do not set it.
 const PC_SERIALS: [&str; 1] = ["/sys/class/dmi/id/product_serial"];
 
-/// Virtual networks within a machine: other machines have them with the same addresses.
+/// Name prefixes of virtual network interfaces. Other machines may have such interfaces with the same addresses.
 const VIRTUAL: [&str; 12] =
     ["docker", "br-", "veth", "virbr", "lxc", "tun", "tap", "wg", "podman", "cni", "flannel", "cali"];
 const NETWORK: &str = "/sys/class/net";
 
-/// The kernel's mark for an address that is drawn at each boot.
+/// The `addr_assign_type` of a MAC address that is randomly generated at each boot.
 const DRAWN: &str = "1";
 
-/// What distinguishes this board from others.
+/// The hardware id that distinguishes this board from others. Empty if none was found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hardware(String);
 
@@ -39,8 +39,8 @@ impl Hardware {
         Hardware(known.into())
     }
 
-    /// A hash for the row of a member that listens for peers on `port`, since one machine may run several members. The hardware
-    /// cannot be derived from it. Empty: nothing distinguishes this board from others.
+    /// A hash of the hardware id, for the member's row. It includes the peer port, because one machine may run several
+    /// members. The id cannot be derived from the hash. Empty if the board has no hardware id.
     pub fn mark(&self, port: u16) -> Bytes {
         if self.0.is_empty() {
             return Bytes::default();
@@ -52,7 +52,7 @@ impl Hardware {
         hasher.finish().as_ref()[..16].to_vec().into()
     }
 
-    /// Four digits that are appended to a name that another board has.
+    /// Four hex digits to append to this board's name if another board already has that name.
     pub fn digits(&self) -> String {
         let digits: String = self.0.chars().filter(char::is_ascii_hexdigit).collect();
         match digits.len() {
@@ -71,12 +71,12 @@ fn serial(path: &Path) -> Option<String> {
     is_serial.then_some(text)
 }
 
-/// Is this the name of a network within this machine?
+/// Returns whether this is the name of a virtual network interface.
 pub(super) fn is_virtual(network: &str) -> bool {
     VIRTUAL.iter().any(|kind| network.starts_with(kind))
 }
 
-/// The smallest address of a network card: the same at every boot, in whatever order the cards are found.
+/// The lowest MAC address. It is the same at every boot, regardless of the order in which interfaces are detected.
 fn card(network: &Path) -> Option<String> {
     let is_real = |card: &fs::DirEntry| {
         let kind = fs::read_to_string(card.path().join("addr_assign_type"));
@@ -87,8 +87,8 @@ fn card(network: &Path) -> Option<String> {
     let address = |path: &Path| {
         let text = fs::read_to_string(path.join("address")).ok()?;
         let text = text.trim().to_owned();
-        // Bit 1 of the first byte marks a locally made address, as bridges and tunnels have. It is used only if there is no
-        // other.
+        // Bit 1 of the first byte marks a locally administered address, as bridges and tunnels have. Such an address is
+        // used only if there is no other.
         let is_made_up = u8::from_str_radix(text.get(..2)?, 16).ok()? & 2 != 0;
         text.bytes().any(|byte| !b"0:".contains(&byte)).then_some((is_made_up, text))
     };

@@ -1,4 +1,4 @@
-//! Ids that are computed: equal input gives equal ids on all boards.
+//! Derives ids by hashing, so that the same input gives the same id on every board.
 
 use ring::digest::{Context, SHA256};
 
@@ -9,6 +9,6 @@ pub(in crate::member) fn id_of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) ->
         hash.update(part);
     }
     let first: [u8; 8] = hash.finish().as_ref()[..8].try_into().expect("8 bytes are 8 bytes");
-    // 0 is no id.
+    // 0 is not a valid id.
     u64::from_be_bytes(first).max(1)
 }

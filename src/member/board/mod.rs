@@ -1,4 +1,4 @@
-//! What this board is and how it was told to run: options, its data directory, hardware, addresses.
+//! Facts about this board and its configuration: options, data directory, hardware id and addresses.
 
 pub(super) mod addresses;
 pub(super) mod data_dir;

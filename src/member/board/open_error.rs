@@ -1,4 +1,4 @@
-//! Why a member does not start.
+//! `OpenError`, the error for a member that cannot start.
 
 use std::path::Path;
 
@@ -28,7 +28,8 @@ impl From<WalError> for OpenError {
     }
 }
 
-/// A build that does not support the cluster's entries must not start: it would fail on the first one.
+/// Fails if the cluster's feature level is too new for this version. The member would otherwise fail on the first entry
+/// that it does not support.
 pub(in crate::member) fn check_level(settled: u32) -> Result<(), OpenError> {
     let known = Command::level_known();
     if settled <= known {

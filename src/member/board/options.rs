@@ -29,75 +29,78 @@ pub(in crate::member) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 pub struct Options {
     pub data_dir: PathBuf,
     pub name: String,
-    /// The name is a default.
+    /// The name is a default, not chosen by the operator.
     pub is_default_name: bool,
     /// The host's name, if the board takes its name from it.
     pub host_name: Option<String>,
-    /// The member whose place this board takes once it has joined by a URL: see `joining::replacement`.
+    /// The member that this board replaces once it has joined by URL. See `joining::replacement`.
     pub replaces: Option<String>,
-    /// The board has devices. Their keys have the board's name in them, so it does not follow a new host name.
+    /// The board has devices. Their keys contain the board's name, so the name does not change with the host name.
     pub has_devices: bool,
     /// Part of the ids of a new cluster, so that two clusters of boards with equal URLs have different ids.
     pub cluster_token: String,
     pub peer_urls: Vec<String>,
     /// How a member starts in an empty directory.
     pub start: Start,
-    /// Makes a cluster of this member alone from its data.
+    /// Turns this member's data into a new single-member cluster.
     pub force_new_cluster: bool,
     /// `force_new_cluster` comes from the config file or the environment, so it will be there at the next start too.
     pub is_force_persistent: bool,
     pub client_urls: Vec<String>,
-    /// Where and as what this board serves clients by https.
+    /// The settings for serving clients over HTTPS.
     pub https: Https,
-    /// The most learners at one time.
+    /// The maximum number of learners.
     pub learners_max: usize,
-    /// The settings of a cluster that this board founds alone. `None`: the operators choose the voters.
+    /// The autopilot settings for a cluster that this board founds alone. `None` means that operators choose the
+    /// voters.
     pub autopilot: Option<AutopilotChange>,
     /// Members are added and removed only if the remaining ones can be reached.
     pub strict_reconfig: bool,
-    /// Also the length of a tick.
+    /// The heartbeat interval, which is also the length of a tick.
     pub heartbeat: Duration,
     pub election: Duration,
-    /// How long a request waits for its answer. As in etcd: five seconds and two election timeouts.
+    /// How long a request waits for its response. As in etcd, it is five seconds plus two election timeouts.
     pub request_timeout: Duration,
-    /// For pages in use and pending changes together. Above it puts are refused, and the alarm is raised.
+    /// The limit on used database pages plus pending changes. Above it, puts are rejected and the NOSPACE alarm is
+    /// raised.
     pub quota_bytes: u64,
     pub auto_compaction: Option<AutoCompaction>,
-    /// Pending changes go into the database after this time at the latest, so that the log can reuse its files.
+    /// The longest time before pending changes are flushed to the database, so that the WAL can reuse its files.
     pub flush_interval: Duration,
     pub wal_segment_bytes: u32,
     pub store: store::Options,
     pub lmdb: store::LmdbOptions,
-    /// The most proposals and linearizable reads under way, about 500 bytes each. Above it requests get "too many requests".
+    /// The maximum number of proposals and linearizable reads in progress, about 500 bytes each. Further requests fail
+    /// with "too many requests".
     pub requests_max: usize,
-    /// The most slices that the store is asked for at one time, each of at most 64 KiB until it is taken. Above it requests get
-    /// "too many requests".
+    /// The maximum number of concurrent store queries. Each holds a slice of at most 64 KiB until it is consumed.
+    /// Further queries wait, and fail with "too many requests" if the wait times out.
     pub queries_max: usize,
-    /// For proposals that are not committed yet. Above it requests get "too many requests".
+    /// The limit on uncommitted proposals. Above it, requests fail with "too many requests".
     pub uncommitted_bytes_max: u64,
-    /// For entries in memory that are committed and not applied yet.
+    /// The limit on committed entries that are in memory and not yet applied.
     pub unapplied_bytes_max: u64,
-    /// For entries that are kept for peers that are a little behind.
+    /// The limit on entries that are kept for peers that are slightly behind.
     pub tail_bytes_max: u64,
     /// Slower requests are logged, with what they waited for.
     pub slow_request: Duration,
     /// The election timeout determines the shortest TTL.
     pub lease: lease::Options,
     pub bugs: Bugs,
-    /// How other boards reach this one once they are invited. `None`: the operator has set its URLs and certificates.
+    /// How other boards reach this one once they are invited. `None` if the operator has set its URLs and certificates.
     pub reach: Option<Reach>,
-    /// It starts with keys of its own: it has joined by a URL, or has admitted others.
+    /// The board starts with its own keys, because it has joined by URL or has admitted other boards.
     pub goes_by_keys: bool,
-    /// The settings with which a cluster begins that boards join by a URL.
+    /// The initial autopilot settings for a cluster that boards join by URL.
     pub joining: Autopilot,
-    /// How long other boards can still join by the token of a discovery URL, once the cluster is founded.
+    /// How long boards can still join with a discovery URL's token after the cluster has formed.
     pub founding_ttl_s: i64,
     pub hardware: Hardware,
-    /// Called when this board has made keys in this folder, so that other code can add its files.
+    /// Called after this board has created keys in the given directory, so that other code can add its files.
     pub has_made_keys: Option<fn(&Path, &Hardware)>,
 }
 
-/// See `Options::https`.
+/// The settings for serving clients over HTTPS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Https {
     pub port: u16,
@@ -130,14 +133,15 @@ pub struct Formation {
     pub token: String,
     /// The number of boards.
     pub size: u32,
-    /// Of the founder: the hash of its public key, and its hardware mark.
+    /// The hash of the founder's public key.
     pub key: Bytes,
+    /// The founder's hardware mark (`Hardware::mark`).
     pub board: Bytes,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// Keep the history of this time.
+    /// Keep this much history.
     Periodic(Duration),
     /// Keep this many revisions.
     Revisions(i64),
@@ -192,14 +196,14 @@ impl Options {
     }
 }
 
-/// How other boards reach this one, once there are others.
+/// The network settings for peer connections, for a board that has invited others or joined by URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reach {
     /// The URLs on which this board listens for peers.
     pub listen: Vec<PeerUrl>,
-    /// The URLs to publish. Empty: found out from the board's addresses, and published again when they change.
+    /// The URLs to publish. If empty, they are derived from the board's addresses and republished when those change.
     pub fixed_urls: Vec<String>,
-    /// The URLs on which it listens until then: a board that is alone need not be visible on its network.
+    /// The URLs to listen on while the board is alone. Until it invites others, it need not be visible on the network.
     pub until_then: Vec<PeerUrl>,
     /// Addresses at which members may be found if their known URLs do not work.
     pub hints: Vec<PeerUrl>,
@@ -220,7 +224,8 @@ impl Reach {
         self.listen.iter().map(url).collect()
     }
 
-    /// The URLs do not depend on the board's current address: they were given, or it listens on one address only.
+    /// Returns whether the URLs are independent of the board's current address. That is the case if they are
+    /// configured, or if the board listens only on specific addresses.
     pub fn is_settled(&self) -> bool {
         let is_one = |url: &PeerUrl| url.host.parse::<IpAddr>().is_ok_and(|host| !host.is_unspecified());
         !self.fixed_urls.is_empty() || self.listen.iter().all(is_one)
@@ -231,7 +236,7 @@ impl Reach {
     }
 }
 
-/// The settings with which a cluster begins that boards join by a URL.
+/// The initial autopilot settings for a cluster that boards join by URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Autopilot {
     pub voters_max: u32,

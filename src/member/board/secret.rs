@@ -1,8 +1,8 @@
-//! Secrets from the system's random numbers.
+//! Generates secrets from the operating system's random number generator.
 
 use rustls::crypto::ring;
 
-/// 128 bits of the system's randomness. `fastrand` is enough for numbers that only have to differ; these have to stay secret.
+/// Returns 128 cryptographically secure random bits. Use `fastrand` for numbers that only need to be unique.
 pub fn draw() -> [u8; 16] {
     let mut drawn = [0; 16];
     let filled = ring::default_provider().secure_random.fill(&mut drawn);

@@ -1,4 +1,4 @@
-//! The accesses that clients have, in memory: what a credential may do, and since when it may not any more.
+//! The in-memory copy of the access tokens. It determines a credential's rights, and wakes tasks when they change.
 
 use std::{
     cell::Cell,
@@ -20,7 +20,7 @@ use crate::member::threads::access_feed::StoredAccess;
 
 use super::{core::Core, handle::Member, https_ca::HttpsCa};
 
-/// The value of an access's key.
+/// An access token as it is stored under its key.
 ///
 /// ```text
 ///   /_solder/access/laptop      {"hash":"9f86..","read_only":false,"prefix":"","cluster":"8e9e05c52164694d"}
@@ -31,16 +31,18 @@ pub(in crate::member) struct Value {
     hash: String,
     #[serde(default)]
     read_only: bool,
-    /// In hexadecimal, because keys are any bytes.
+    /// Hex-encoded, because keys are arbitrary bytes.
     #[serde(default)]
     prefix: String,
-    /// An access of another cluster, which came with its data, is ignored: one secret must not open two clusters.
+    /// The cluster that issued the token. Tokens that were copied along with another cluster's data are ignored, so
+    /// that one secret never opens two clusters.
     cluster: String,
-    /// When it ends, in Unix seconds. Its lease ends it, too, but not while no board runs, and a new leader grants some of that time
-    /// again. 0: it has no end, or the board that made it had no clock.
+    /// The expiry time in Unix seconds. The token's lease also expires it, but a lease does not count down while all
+    /// boards are off, and a new leader extends it. 0 means that the token never expires, or that the issuing board's
+    /// clock was not set.
     #[serde(default, skip_serializing_if = "is_zero")]
     until_s: u64,
-    /// Of a board's own access: SHA-256 of the key with which it serves clients by https. Clients accept no other board.
+    /// Only in a board's own token: the SHA-256 of the board's HTTPS key. Clients use it to verify the board.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     https_key: String,
 }
@@ -60,7 +62,7 @@ impl Value {
         Value { https_key: https_key.to_owned(), ..self }
     }
 
-    /// `ttl_s` 0: it has no end.
+    /// Sets the expiry time. A `ttl_s` of 0 means that the token never expires.
     pub(in crate::member) fn ends_after(self, ttl_s: i64) -> Value {
         let until_s = now_s().filter(|_| ttl_s > 0).map_or(0, |now| now.saturating_add_signed(ttl_s));
         Value { until_s, ..self }
@@ -79,23 +81,23 @@ impl Value {
     }
 }
 
-/// `None`: this board's clock is not set.
+/// The Unix time in seconds, or `None` if this board's clock is not set.
 fn now_s() -> Option<u64> {
     Clock(SystemTime::now).plausible().map(|now| now.as_secs())
 }
 
-/// The beginning of the names of boards' own accesses. No other access can have such a name.
+/// The name prefix of the boards' own tokens. It is reserved: a client's token cannot have such a name.
 pub(in crate::member) const BOARD: &str = "~";
 
-/// A member that is to renew its key has a row of this name and its id among the accesses, which all members know at once. Builds that do
-/// not know such rows skip them.
+/// The name prefix of key renewal requests, followed by the id of the member that must renew its key. The requests are
+/// stored among the access tokens because every member sees changes there immediately. Older versions skip these rows.
 ///
 /// ```text
 ///   /_solder/access/~renew.8e9e05c52164694d      empty, or why that member has not renewed its key
 /// ```
 pub(in crate::member) const RENEWAL: &str = "~renew.";
 
-/// An access and its lifetime.
+/// A decoded access token, with its lease and expiry time.
 #[derive(Clone, Debug)]
 pub(in crate::member) struct Known {
     pub(in crate::member) access: Access,
@@ -105,7 +107,7 @@ pub(in crate::member) struct Known {
 }
 
 impl Known {
-    /// The remaining seconds by this board's clock, if that is set and the access has an end.
+    /// The seconds until expiry, or `None` if the token never expires or this board's clock is not set.
     pub(in crate::member) fn left_s(&self) -> Option<u64> {
         let now_s = now_s().filter(|_| self.until_s > 0)?;
         Some(self.until_s.saturating_sub(now_s))
@@ -116,19 +118,21 @@ impl Known {
     }
 }
 
+/// All access tokens by name, and the other rows that are stored under the same prefix.
 #[derive(Default)]
 pub(in crate::member) struct Accesses {
     known: BTreeMap<String, Known>,
     /// See `RENEWAL`.
     renewals: BTreeMap<String, Bytes>,
     https_ca: HttpsCa,
-    /// Tasks that wait for a change, by number.
+    /// Tasks that are waiting for a change, by waiter id.
     waiting: BTreeMap<u64, Waker>,
     next: u64,
 }
 
 impl Accesses {
-    /// Takes over what the store has. `ours`: this cluster, and the one from whose data it was made.
+    /// Replaces the contents with the rows from the store. `ours` holds the ids of this cluster and of the cluster it
+    /// was restored from.
     pub(in crate::member) fn update(&mut self, stored: Vec<StoredAccess>, ours: [ClusterId; 2]) {
         self.https_ca = HttpsCa::read(&stored, &ours.map(|cluster| cluster.to_string()));
         let (renewals, stored): (Vec<_>, Vec<_>) =
@@ -144,7 +148,7 @@ impl Accesses {
         self.wake();
     }
 
-    /// What a credential is worth may have changed.
+    /// Wakes all waiting tasks, because a credential's rights may have changed.
     pub(in crate::member) fn wake(&mut self) {
         std::mem::take(&mut self.waiting).into_values().for_each(Waker::wake);
     }
@@ -153,7 +157,7 @@ impl Accesses {
         self.known.keys().any(|name| !name.starts_with(BOARD))
     }
 
-    /// Is this member to renew its key? With the reason why it has not done so.
+    /// Returns `Some` if `member` has been asked to renew its key. The value is empty, or says why it has not renewed.
     pub(in crate::member) fn renewal(&self, member: NodeId) -> Option<&Bytes> {
         self.renewals.get(&format!("{RENEWAL}{member}"))
     }
@@ -162,7 +166,7 @@ impl Accesses {
         &self.https_ca
     }
 
-    /// The key with which this member serves clients by https, as it has published it. Empty: it has not.
+    /// The hash of the HTTPS key that `member` has published, or an empty string if it has published none.
     pub(in crate::member) fn https_key(&self, member: NodeId) -> &str {
         self.known.get(&format!("{BOARD}{member}")).map_or("", |known| &known.https_key)
     }
@@ -171,8 +175,8 @@ impl Accesses {
         &self.known
     }
 
-    /// The rights of a client with this credential. Comparing hashes need not take the same time always: no client can choose
-    /// a secret by its hash.
+    /// The rights of a client with this credential. The comparison need not be constant-time, because a client cannot
+    /// choose a secret that has a given hash.
     fn rights(&self, credential: &Credential) -> Option<&Rights> {
         let known = self.known.get(&credential.name).filter(|known| !known.is_over())?;
         (known.access.hash == credential.secret.hash()).then_some(&known.access.rights)
@@ -180,7 +184,8 @@ impl Accesses {
 }
 
 impl Core {
-    /// The rights of this credential. A board's own ends with its membership, and a browser's with the access that it uses.
+    /// The rights of this credential. A board's token is valid only while the board is a member. A browser's credential
+    /// is valid only while its underlying access token is.
     pub(in crate::member) fn rights(&self, credential: &Credential) -> Option<&Rights> {
         if let Some(access) = credential.name.strip_prefix(BROWSER) {
             let used = self.accesses.rights(credential).and_then(|_| self.accesses.known.get(access));
@@ -195,12 +200,12 @@ impl Core {
 }
 
 impl Member {
-    /// The rights of this credential. `None`: it is wrong, or no longer valid.
+    /// The rights of this credential, or `None` if it is wrong or no longer valid.
     pub fn rights(&self, credential: &Credential) -> Option<Rights> {
         self.engine.look(|core| core.rights(credential).cloned())
     }
 
-    /// Has any client an access? Those of boards do not count.
+    /// Returns whether any client has an access token. The boards' own tokens do not count.
     pub fn is_accessible(&self) -> bool {
         self.engine.look(|core| core.accesses.is_any())
     }
@@ -210,7 +215,7 @@ impl Member {
         self.until_accesses(|core| core.rights(credential) != Some(rights)).await;
     }
 
-    /// Returns when there is an access, or when there is none.
+    /// Waits until `is_accessible` returns `is`.
     pub async fn until_accessible(&self, is: bool) {
         self.until_accesses(|core| core.accesses.is_any() == is).await;
     }
@@ -234,7 +239,7 @@ impl Member {
     }
 }
 
-/// Leaves no waker behind when a task stops waiting.
+/// A task's entry in `Accesses::waiting`. Dropping it removes the task's waker.
 struct Place<'a> {
     member: &'a Member,
     number: Cell<Option<u64>>,

@@ -1,21 +1,23 @@
-//! Checks that all members hold the same data: at each compaction the voters send two checksums to all, and each compares its own.
+//! Checks that all members hold the same data. At each compaction, every voter sends two checksums to all members, and
+//! each member compares them with its own.
 //!
 //! ```text
-//!   compaction applied --> of all entries that were ever applied, up to it        at once, at no cost
-//!                      --> of all keys that are readable at its revision          slice by slice, beside other work
+//!   compaction applied --> checksum of all entries applied so far       immediately, at no cost
+//!                      --> checksum of all keys at that revision        in slices, between other work
 //! ```
 //!
-//! A member whose checksum differs from that of a majority of the voters has wrong data. It finds that out by itself, so no
-//! member has to trust another's verdict. Where no majority agrees, some member is wrong, and it is unknown which.
+//! If a member's checksum differs from that of a majority of the voters, its data is corrupt. Each member detects this
+//! itself, so it does not have to trust another member's verdict. If no majority agrees, some member is corrupt, but it
+//! is unknown which.
 //!
-//! Not here: what follows from a difference (`engine/core/corruption.rs`).
+//! `engine/core/corruption.rs` handles the consequences of a mismatch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{replica::DigestOf, types::NodeId};
 
-/// The most comparisons of each kind at one time. Compactions are minutes apart and a comparison takes seconds, so a member
-/// that is further behind is compared at the next one.
+/// The maximum number of comparisons of each kind to keep. Compactions are minutes apart and a comparison takes
+/// seconds. A member that lags further behind is compared at the next compaction.
 const SUBJECTS_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +30,7 @@ pub(super) enum Verdict {
     NobodyKnows,
 }
 
-/// The checksums that have arrived: see the head of this file.
+/// The checksums received so far, by kind, subject and member.
 #[derive(Debug, Default)]
 pub(super) struct Digests {
     heard: [BTreeMap<DigestOf, BTreeMap<NodeId, u32>>; 2],
@@ -57,7 +59,7 @@ impl Digests {
     }
 }
 
-/// The two kinds are kept apart, because the many of one would push out those of the other.
+/// The index into `Digests::heard`. Each kind has its own map, so that a burst of one kind cannot evict the other.
 fn kind(of: DigestOf) -> usize {
     matches!(of, DigestOf::Keys { .. }).into()
 }

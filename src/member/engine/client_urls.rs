@@ -1,7 +1,7 @@
-//! Where clients find this member: the URLs that it publishes in `member list`.
+//! Determines and publishes this member's client URLs, as shown by `member list`.
 //!
-//! A URL of all addresses (`http://0.0.0.0:2379`) stands for the address at which this board is reached now. When a router
-//! gives the board another address, that one is published, with one entry of the log each time.
+//! A wildcard URL (`http://0.0.0.0:2379`) is published with the board's current address. If the router assigns a new
+//! address, the member publishes the URL again, which costs one Raft log entry.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -17,16 +17,16 @@ use crate::member::board::{
 
 use super::handle::Member;
 
-/// The time between two looks at the system's addresses. No packet is sent for it.
+/// How often to check the system's addresses. The check sends no packets.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 
-/// The client URLs of a board at its `address_outward`, which is the address that most others would see.
+/// Replaces wildcard hosts in the configured URLs with `address_outward`, the address that most other hosts see.
 pub fn client_urls(told: &[String]) -> Vec<String> {
     published(told, address_outward(), address_of_neighbour())
 }
 
-/// The URLs that a member publishes from its start on: those that the cluster has, if they still lead to this board. So a
-/// restart writes nothing to the log, even if several addresses lead to this board.
+/// The URLs to publish at startup. Keeps the already published URLs (`known`) if they still point to this board. A
+/// restart then writes nothing to the Raft log, even if the board has several addresses.
 pub(super) fn at_start(told: &[String], known: &[String]) -> Vec<String> {
     let address = known.iter().find_map(|url| Url::parse(url).ok()?.host.parse().ok());
     let is_still_here = |address: &IpAddr| !address.is_unspecified() && is_own_address(*address);
@@ -35,7 +35,8 @@ pub(super) fn at_start(told: &[String], known: &[String]) -> Vec<String> {
     again.filter(|again| again == known).unwrap_or_else(|| client_urls(told))
 }
 
-/// `any` and `v4`: this board's address, and its IPv4 address. Without a network the loopback address is published.
+/// Resolves wildcard URLs. `any` is this board's preferred address, and `v4` its IPv4 address. If the board has no
+/// network, `localhost` is used.
 fn published(told: &[String], any: Option<IpAddr>, v4: Option<Ipv4Addr>) -> Vec<String> {
     let v4 = any.filter(IpAddr::is_ipv4).or(v4.map(IpAddr::V4));
     distinct(told.iter().map(|url| match everywhere(url) {
@@ -50,13 +51,13 @@ fn at(url: Url, address: Option<IpAddr>) -> String {
         .to_string()
 }
 
-/// A URL that stands for all addresses.
+/// Parses `url` if its host is a wildcard address.
 fn everywhere(url: &str) -> Option<Url> {
     Url::parse(url).ok().filter(Url::is_everywhere)
 }
 
-/// What this member is to publish. While other machines have accesses, they are told the https address in place of one that only
-/// this board can use.
+/// The URLs to publish, before wildcards are resolved. If clients have access tokens and all configured URLs are
+/// loopback URLs, returns the HTTPS URL instead.
 pub(in crate::member) fn told(options: &Options, is_accessible: bool) -> Vec<String> {
     let is_for_others =
         options.client_urls.iter().any(|url| Url::parse(url).is_ok_and(|url| !url.is_loopback()));
@@ -67,7 +68,7 @@ pub(in crate::member) fn told(options: &Options, is_accessible: bool) -> Vec<Str
     }
 }
 
-/// Publishes this board's client URLs when its address changes, as long as the member runs.
+/// A background task that republishes this board's client URLs whenever its address changes.
 pub(in crate::member) async fn publish<T>(member: Member) -> T {
     let (mut before, mut told_before) = (None, None);
     loop {
@@ -80,11 +81,11 @@ pub(in crate::member) async fn publish<T>(member: Member) -> T {
             continue;
         }
         if told_before.replace(told.clone()).is_some_and(|before| before != told) {
-            // What is told has changed, not the address.
+            // The URLs to publish have changed, although the address has not.
             member.engine.look(|core| core.publish_client_urls(client_urls(&told)));
         }
         let seen = member.own_address();
-        // The address must be the same in two looks: a cable that is unplugged for a moment is no change.
+        // Require the same address in two consecutive checks, so that a briefly unplugged cable is ignored.
         if seen.is_some() && seen == before {
             let urls = published(&told, seen, address_of_neighbour());
             member.engine.look(|core| core.publish_client_urls(urls));

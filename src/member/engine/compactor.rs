@@ -1,11 +1,12 @@
 //! Automatic compaction: which revision to compact, and when. The rules are etcd's (server/etcdserver/api/v3compactor).
 //!
-//! - Periodic, an hour or more: every tenth of an hour (6 minutes) the newest revision is noted. Once the notes reach back a whole
-//!   period, the oldest noted revision is compacted, at once and then every hour.
-//! - Periodic, less than an hour: noted every tenth of the period, compacted every period.
-//! - By revisions: every five minutes all but the newest N revisions are compacted.
+//! - Periodic, with a period of an hour or more: the current revision is sampled every 6 minutes. Once the samples
+//!   cover a whole period, the store is compacted at the oldest sample, immediately and then every hour.
+//! - Periodic, with a shorter period: the revision is sampled every tenth of the period, and the store is compacted
+//!   once per period.
+//! - By revisions: every five minutes, all but the newest N revisions are compacted.
 //!
-//! Not here: clocks. The caller passes the time.
+//! This module does not read the clock. The caller passes in the time.
 
 use std::{
     collections::VecDeque,
@@ -17,7 +18,7 @@ use crate::types::Revision;
 use crate::member::board::options::AutoCompaction;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// How often the mode "revision" looks.
+/// The interval between compactions in revision mode.
 const REVISIONS_EVERY: Duration = Duration::from_secs(300);
 /// A failed compaction is proposed again at the next sample.
 const SAMPLES_PER_INTERVAL: u32 = 10;
@@ -44,7 +45,7 @@ enum Policy {
 }
 
 impl Compactor {
-    /// `None`: the setting is 0, which switches automatic compaction off.
+    /// Returns `None` if the setting is 0, which disables automatic compaction.
     pub(super) fn new(mode: AutoCompaction) -> Option<Compactor> {
         let policy = match mode {
             AutoCompaction::Periodic(Duration::ZERO) => return None,
@@ -66,8 +67,8 @@ impl Compactor {
         Some(Compactor { policy, next_at: None })
     }
 
-    /// The revision at which the store is to be compacted now. Only the leader compacts, but every member takes samples, so
-    /// that a new leader need not start afresh.
+    /// Returns the revision to compact at, if a compaction is due. Only the leader compacts, but every member takes
+    /// samples so that a new leader does not start from scratch.
     pub(super) fn tick(&mut self, now: Instant, newest: Revision, is_leader: bool) -> Option<Revision> {
         if self.next_at.is_some_and(|at| now < at) {
             return None;
@@ -106,7 +107,7 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    /// One revision a minute, told every 10 seconds: at which minutes is what compacted?
+    /// Simulates one revision per minute and a tick every 10 seconds. Returns each compaction's minute and revision.
     fn run(mode: AutoCompaction, minutes: u64) -> Vec<(u64, i64)> {
         let mut compactor = Compactor::new(mode).expect("a mode that does something");
         let start = Instant::now();

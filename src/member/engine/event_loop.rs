@@ -1,15 +1,15 @@
-//! The engine: the loop of the main thread around the core. It feeds the replica and carries out its effects.
+//! The engine: the main thread's event loop around `Core`. It feeds events to the replica and executes its effects.
 //!
 //! ```text
-//!   doors ---- asked ---+                      +--> to_log    one burst, one wake
-//!   threads -- inbox ---+--> Replica::handle --+--> to_store  one burst, one wake
-//!   clock ----- tick ---+                      +--> answers
+//!   API ------ asked ---+                      +--> to_log    one batch, one wakeup
+//!   threads -- inbox ---+--> Replica::handle --+--> to_store  one batch, one wakeup
+//!   clock ----- tick ---+                      +--> responses
 //! ```
 //!
-//! All events since the last turn are handled in one, and the resulting work leaves at its end, so that many simultaneous
-//! requests become one sync and one step of the store.
+//! One iteration of the loop is called a turn. A turn handles all events that have arrived since the previous turn, and
+//! dispatches the resulting jobs at its end. Many concurrent requests therefore share one WAL sync and one store step.
 //!
-//! Not here: waiting for a disk. This future is polled first whenever the main thread wakes.
+//! The loop does not wait for the disk. Its future is polled first whenever the main thread wakes.
 
 use std::{
     cell::{Cell, RefCell},
@@ -57,18 +57,18 @@ use super::{
     replica_options::TRANSFER_PIECE_BYTES,
 };
 
-/// Ten of the largest values at a time: more would not arrive earlier.
+/// The memory budget for responses: ten maximum-size values. A larger budget would not deliver them any faster.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
 
-/// Watchers take events in the same order, so a few are enough for all of them.
+/// The memory budget for large events. Watchers consume events in the same order, so a few events at a time suffice.
 const EVENTS_BYTES_MAX: usize = 8 << 20;
 
-/// Why a member ended by itself: what happened to this board, and what to do.
+/// A fatal error that stopped the member. The message describes the problem and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Failure {
     pub why: String,
-    /// It ends at each start, until an operator does what it says.
+    /// The error will recur at every start until an operator follows the advice in the message.
     pub is_lasting: bool,
 }
 
@@ -78,27 +78,27 @@ impl Failure {
     }
 }
 
-/// A request from another task of the main thread.
+/// A request to the engine from another task on the main thread.
 pub(in crate::member) enum Ask {
     Propose(Bytes, Proposer),
-    /// A query that runs once it is linearizable.
+    /// A linearizable query. It runs after Raft has confirmed the read.
     Read(Box<dyn Query>),
-    /// A query that runs at once, on the store as it is.
+    /// A serializable query. It runs immediately on the local store.
     ReadAny(Box<dyn Query>),
     Barrier(ResultSlot<()>),
     ChangeMembers(MembershipChange, Bytes, Proposer),
-    /// `None`: to any other voter.
+    /// Transfers leadership. `None` means to any other voter.
     TransferLeader(Option<NodeId>, ResultSlot<()>),
-    /// A command of the lessor.
+    /// A command issued by the lessor.
     Lease(Command, ResultSlot<()>),
     Store(StoreJob),
-    /// A message to another member, outside Raft.
+    /// Sends a non-Raft message to another member.
     Say(PeerMessage),
 }
 
-/// Who waits for the result of a proposal, and since when.
+/// The task that is waiting for the result of a proposal.
 pub(in crate::member) struct Proposer {
-    /// What is proposed, for the log.
+    /// The name of the command, for log messages.
     pub(super) what: &'static str,
     pub(super) slot: ResultSlot<Applied>,
     pub(super) asked_at: Instant,
@@ -110,12 +110,12 @@ impl Proposer {
     }
 }
 
-/// See the head of this file. Shared by the member's handles and its future.
+/// The state of the event loop. It is shared by all `Member` handles and the future that runs the loop.
 pub(in crate::member) struct Engine {
     pub(in crate::member) options: Options,
-    /// As it was at the start. `written` has what may change later.
+    /// The identity at startup. See `written` for fields that can change later.
     pub(in crate::member) identity: Identity,
-    /// What `member.toml` holds.
+    /// The current contents of `member.toml`.
     written: RefCell<Identity>,
     core: RefCell<Core>,
     asked: RefCell<Vec<Ask>>,
@@ -123,32 +123,33 @@ pub(in crate::member) struct Engine {
     waker: RefCell<Waker>,
     /// Tasks that wait for a change of the engine's state.
     watching: RefCell<Vec<Waker>>,
-    /// The same for those that need to know only by the next tick.
+    /// Like `watching`, but these tasks are woken only on a tick.
     watching_ticks: RefCell<Vec<Waker>>,
     pub(in crate::member) queries: Rc<Budget>,
-    /// Turns for `WatchStream::measure_rest`.
+    /// Limits concurrent queries from `WatchStream::measure_rest`.
     #[cfg(feature = "grpc")]
     pub(in crate::member) measuring: Rc<Budget>,
-    /// The memory for values that are being read, until their answers are sent.
+    /// The memory budget for values that are being read. A value counts until its response is sent.
     pub(in crate::member) answers: Rc<Budget>,
-    /// The memory for large events, until all their watchers have been sent them.
+    /// The memory budget for large events. An event counts until it has been sent to all its watchers.
     pub(in crate::member) events: Rc<Budget>,
     stage: Cell<Stage>,
     threads: Threads,
     inbox: Arc<Inbox>,
-    /// `None`: this member has no connections to peers.
+    /// `None` if this member has no peer connections.
     peers: RefCell<Option<Peers>>,
     pub(in crate::member) questions: RefCell<Questions>,
-    /// The revision whose keys are to be hashed next: the newest that was asked for.
+    /// The revision at which to hash the keys next. A newer request replaces an older one.
     pub(in crate::member) to_check: Rc<Slot<Revision>>,
     pub(in crate::member) logins: RefCell<Logins>,
-    /// This board's keys and certificates, by which boards that join trust each other; made when the first one is invited.
+    /// This board's keys and certificates, with which boards authenticate each other. They are created when the first
+    /// board is invited.
     pub(in crate::member) trust: RefCell<Option<BoardTls>>,
-    /// SHA-256 of the key with which this board serves clients by https, in hexadecimal. Empty: it has none of its own.
+    /// The hex-encoded SHA-256 of this board's HTTPS key. Empty if the board has no key of its own.
     pub(in crate::member) https_key: RefCell<String>,
-    /// The lock of the task that makes or renews the keys.
+    /// Held by the task that creates or renews the keys.
     pub(in crate::member) opening: Arc<smol::lock::Mutex<()>>,
-    /// The renewed keys, from the thread that has written them, if the task that asked for them is gone.
+    /// The thread that wrote renewed keys leaves them here, in case the task that requested them was dropped.
     pub(in crate::member) renewed: Arc<std::sync::Mutex<Option<BoardTls>>>,
     pub(in crate::member) beats: Beats,
     /// Keeps the directory locked as long as any part of the member exists.
@@ -177,7 +178,7 @@ impl Engine {
                 core.take_accesses(accesses);
                 core.begin_client_urls(&client_urls::told(&options, core.accesses.is_any()));
             }
-            // The store's thread meets the same error with its first entry, and ends the process.
+            // The store thread will hit the same error on its first entry and terminate the process.
             Err(error) => log::error!("the accesses of clients cannot be read: {error}"),
         }
         core.member_table_changed().expect("the level was looked at when the store was opened");
@@ -222,7 +223,7 @@ impl Engine {
         })
     }
 
-    /// Errors: this member has no peers, as one that is stopping.
+    /// Calls `act` with the peer connections. Fails if there are none, for example because the member is stopping.
     pub(in crate::member) fn with_peers<T>(
         &self,
         act: impl FnOnce(&Peers) -> Result<T, String>,
@@ -231,7 +232,7 @@ impl Engine {
         act(peers.as_ref().ok_or("this member has no peers, or is stopping")?)
     }
 
-    /// Can this board admit others?
+    /// Returns whether this board has the CA key, which it needs to admit other boards.
     pub(in crate::member) fn has_ca_key(&self) -> bool {
         self.trust.borrow().as_ref().is_some_and(BoardTls::has_ca_key)
     }
@@ -240,20 +241,20 @@ impl Engine {
         self.dir.tls_dir()
     }
 
-    /// Reads what `member.toml` holds.
+    /// Calls `read` with the current contents of `member.toml`.
     pub(in crate::member) fn written<T>(&self, read: impl FnOnce(&Identity) -> T) -> T {
         read(&self.written.borrow())
     }
 
-    /// Changes names in `member.toml`. If it cannot be written, they last until the next start. Blocks for one small file, which is
-    /// written a few times in the life of a member.
+    /// Changes the names in `member.toml`. If the write fails, the change lasts only until the next start. This blocks
+    /// on the disk, but the file is small and is rewritten only a few times in a member's life.
     pub(in crate::member) fn rewrite(&self, change: impl FnOnce(&mut Identity)) -> Result<(), OpenError> {
         let mut written = self.written.borrow_mut();
         change(&mut written);
         self.dir.keep(written.clone()).map(drop)
     }
 
-    /// Puts a request into the next turn.
+    /// Queues a request for the next turn.
     pub(in crate::member) fn ask(&self, ask: Ask) {
         let mut asked = self.asked.borrow_mut();
         asked.push(ask);
@@ -262,14 +263,14 @@ impl Engine {
         }
     }
 
-    /// Puts a request into the next turn, and waits for its answer.
+    /// Queues a request for the next turn and waits for the response.
     pub(in crate::member) async fn request<T>(&self, ask: impl FnOnce(Rc<Slot<T>>) -> Ask) -> T {
         let slot = Slot::new();
         self.ask(ask(slot.clone()));
         slot.get().await
     }
 
-    /// Has a turn made soon, because there is work that no request brings.
+    /// Schedules a turn, for work that does not arrive as a request.
     pub(in crate::member) fn nudge(&self) {
         self.waker.borrow().wake_by_ref();
     }
@@ -284,7 +285,8 @@ impl Engine {
         voters.into_iter().all(|id| id == self.identity.member || self.is_connected(id))
     }
 
-    /// As long as etcd's health interval: a connection that has just been made may be lost again.
+    /// Returns whether the connection to `id` has been up for etcd's health interval. A newer connection may drop
+    /// again.
     pub(in crate::member) fn is_connected(&self, id: NodeId) -> bool {
         const STEADY: Duration = Duration::from_secs(5);
         self.peer_figures()
@@ -292,7 +294,7 @@ impl Engine {
             .any(|peer| peer.id == id && peer.active_for.is_some_and(|time| time >= scaled(STEADY)))
     }
 
-    /// Is there a connection, even one that was made just now?
+    /// Like `is_connected`, but also counts a connection that was only just established.
     pub(in crate::member) fn is_reached(&self, id: NodeId) -> bool {
         self.reached().contains(&id)
     }
@@ -310,6 +312,7 @@ impl Engine {
         self.peers.borrow().as_ref().map_or_else(Vec::new, Peers::reach)
     }
 
+    /// Calls `look` with mutable access to the core's state.
     pub(in crate::member) fn look<T>(&self, look: impl FnOnce(&mut Core) -> T) -> T {
         look(&mut self.core.borrow_mut())
     }
@@ -333,7 +336,8 @@ impl Engine {
         self.until_among(&self.watching, |core| core.leader()).await
     }
 
-    /// Like [Engine::until], but checks only after each tick. For permanent waits, which would otherwise slow down every request.
+    /// Like [Engine::until], but checks only after each tick. Use it for long-lived waits, which would otherwise slow
+    /// down every request.
     pub(in crate::member) async fn until_seen_at_a_tick(&self, mut holds: impl FnMut(&mut Core) -> bool) {
         self.find_at_a_tick(|core| holds(core).then_some(())).await;
     }
@@ -358,8 +362,8 @@ impl Engine {
         .await
     }
 
-    /// Accepts no more requests, answers those under way, and writes pending changes into the database. Each step has a time
-    /// limit.
+    /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending changes to the
+    /// database. Each step has a timeout.
     pub(in crate::member) async fn stop(&self) {
         if self.is_stopping() {
             return self.until(|_| self.stage.get() == Stage::Stopped).await;
@@ -367,9 +371,9 @@ impl Engine {
         self.hand_over().await;
         self.stage.set(Stage::Stopping);
         self.until_within(self.request_timeout(), |core| core.is_idle()).await;
-        // The flush may not finish, so the log gets its last jobs first.
+        // The flush may time out, so send the final jobs to the WAL first.
         self.threads.log.send_all(&mut self.look(Core::end_log));
-        // Entries that the other members go on writing do not delay the stop.
+        // Wait only for entries applied so far, so that later writes by other members cannot delay shutdown.
         let applied = self.look(|core| core.positions.applied);
         self.ask(Ask::Store(StoreJob::FlushAll));
         if !self.until_within(STOP_FLUSH_MAX, |core| core.positions.flushed >= applied).await {
@@ -384,7 +388,7 @@ impl Engine {
         self.ask(Ask::Store(StoreJob::Beat));
     }
 
-    /// A leader hands over before it stops, so that the others need not wait for an election timeout.
+    /// Transfers leadership before shutdown, so that the other members need not wait for an election timeout.
     async fn hand_over(&self) {
         if !self.look(|core| core.is_leader() && core.membership().voters.len() > 1) {
             return;
@@ -469,7 +473,7 @@ impl Engine {
         }
     }
 
-    /// How long a request waits for its answer.
+    /// How long a request waits for its response.
     pub(in crate::member) fn request_timeout(&self) -> Duration {
         self.look(|core| core.options.request_timeout)
     }
@@ -479,9 +483,9 @@ impl Engine {
             return false;
         }
         self.beats.engine.moved();
-        // From now, not from when the tick was due: a process that was stopped has missed the time between.
+        // Schedule from now, not from when the tick was due. A suspended process must not catch up on missed ticks.
         timer.set_after(self.look(|core| core.options.heartbeat));
-        // Polled, so that it wakes this future.
+        // Poll the timer again to register this future's waker.
         let _ = std::pin::Pin::new(timer).poll(context);
         true
     }
@@ -495,7 +499,7 @@ fn wake(watching: &RefCell<Vec<Waker>>) {
 /// The timers of the engine.
 struct Clock {
     tick: Timer,
-    /// For events with a time of their own: leases that end, watches that want progress notifications.
+    /// Fires at deadlines that are independent of ticks: lease expiry and watch progress notifications.
     alarm: Timer,
     alarm_at: Option<Instant>,
 }
@@ -516,7 +520,7 @@ impl Clock {
     }
 }
 
-/// How long a stop may flush. systemd kills after 90 s unless it is told otherwise.
+/// The timeout for the final flush at shutdown. By default, systemd kills the process after 90 s.
 const STOP_FLUSH_MAX: Duration = Duration::from_secs(20);
 
 /// Runs the member until it stops or fails.

@@ -1,4 +1,4 @@
-//! The handle of a running member, and what every request may be answered with.
+//! `Member`, the handle to a running member, and the response types that requests share.
 
 use std::{cell::Cell, rc::Rc};
 
@@ -8,15 +8,16 @@ use crate::member::threads::pins::Pin;
 
 use super::event_loop::Engine;
 
-/// The interface of a running member. A handle that is cheap to clone and stays on the main thread.
+/// A handle to a running member. It is cheap to clone and cannot leave the main thread.
 #[derive(Clone)]
 pub struct Member {
     pub(in crate::member) engine: Rc<Engine>,
-    /// The auth revision under which a client's writes by this handle are allowed. `None`: it is the cluster's own.
+    /// The auth revision at which the client's writes through this handle were authorized. `None` for the cluster's
+    /// internal handles.
     pub(in crate::member) allowed_at: Cell<Option<u64>>,
 }
 
-/// The part that all responses have.
+/// The header that every response carries.
 #[derive(Clone, Copy, Debug)]
 pub struct Header {
     pub cluster: ClusterId,
@@ -26,8 +27,8 @@ pub struct Header {
     pub term: Term,
 }
 
-/// The result of a command. As long as it exists, the places in history that `outcome` refers to stay readable (but for at most
-/// a minute without a read).
+/// The result of an applied command. While it exists, it pins the history that `outcome` refers to. The pin expires
+/// after a minute without a read.
 pub struct Applied {
     pub outcome: Outcome,
     /// Shared by all commands that were applied together.
@@ -40,7 +41,7 @@ impl Applied {
     }
 }
 
-/// What an operator told of a member.
+/// A member as shown by `member list`.
 #[derive(Clone, Debug, Default)]
 pub struct MemberInfo {
     pub id: NodeId,

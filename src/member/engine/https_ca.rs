@@ -1,4 +1,4 @@
-//! What the members tell each other of the CA for https: see `trust::https_ca`.
+//! Decodes the rows that members use to agree on a new HTTPS CA. See `trust::https_ca` for the protocol.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,32 +7,32 @@ use crate::{
     types::{Bytes, NodeId, from_hex},
 };
 
-/// The beginning of the names of these rows.
+/// The name prefix of these rows.
 pub(in crate::member) const ROW: &str = "~ca";
 
 /// The row `~ca`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::member) struct Row {
     pub(in crate::member) cluster: String,
-    /// A new CA is wanted: a random number. Empty: none is.
+    /// A random number that identifies a pending request for a new CA. Empty if there is no request.
     #[serde(default)]
     pub(in crate::member) wanted: String,
-    /// The present one, DER in hexadecimal. Empty: the members' CA signs for https, too.
+    /// The current CA certificate as hex-encoded DER. Empty if the members' CA also signs the HTTPS certificates.
     #[serde(default)]
     pub(in crate::member) certificate: String,
 }
 
-/// What the rows say.
+/// The decoded state of all `~ca` rows.
 #[derive(Clone, Debug, Default)]
 pub(in crate::member) struct HttpsCa {
     pub(in crate::member) row: Row,
     pub(in crate::member) certificate: Bytes,
-    /// The numbers to which members have agreed, by their ids.
+    /// For each member id, the request number (`Row::wanted`) that the member has agreed to.
     agreed: Vec<(String, Bytes)>,
 }
 
 impl HttpsCa {
-    /// Rows of another cluster came with its data.
+    /// Ignores a `~ca` row that was copied along with another cluster's data.
     pub(in crate::member) fn read(rows: &[StoredAccess], ours: &[String]) -> HttpsCa {
         let row = rows
             .iter()

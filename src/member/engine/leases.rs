@@ -1,4 +1,4 @@
-//! The lessor in the engine's loop, its clock, and whether it leads.
+//! Drives the lessor from the event loop: supplies the time, and promotes or demotes it when leadership changes.
 
 use std::{
     mem,
@@ -11,18 +11,18 @@ use crate::{
     types::{Command, LeaseId, Term},
 };
 
-/// A command that the log could not take is proposed again after this time.
+/// The retry delay for a command that was rejected before it reached the Raft log.
 const AGAIN_SOON: Duration = Duration::from_millis(100);
 
-/// A command that was refused when it was applied (alarm CORRUPT) is proposed again after this time, because each attempt costs
-/// an entry.
+/// The retry delay for a command that was rejected when it was applied (CORRUPT alarm). It is long because each attempt
+/// costs a log entry.
 const AGAIN_LATER: Duration = Duration::from_secs(60);
 
-/// The lessor, its clock, and whether it leads.
+/// The lessor, its clock, and its promotion state.
 pub(in crate::member) struct Leases {
     pub(in crate::member) lessor: Lessor,
     since: Instant,
-    /// The term in which a read is under way that shows whether the member serves.
+    /// The term in which a linearizable read is pending. If the read succeeds, the lessor is promoted.
     asked_in: Option<Term>,
 }
 
@@ -57,8 +57,8 @@ impl Leases {
         changes.iter().for_each(|change| self.lessor.applied(change, now));
     }
 
-    /// Tells the lessor in which term this member is Raft's leader; `None`: another member is. True: a read is needed to find
-    /// out when this one serves.
+    /// Updates the leadership state. `term` is `Some` if this member is the Raft leader. Returns true if the caller
+    /// must start a linearizable read to find out when the leader is ready to serve.
     pub(in crate::member) fn led_by_us(&mut self, term: Option<Term>) -> bool {
         if self.lessor.leads() == term {
             return false;
@@ -67,7 +67,7 @@ impl Leases {
         term.is_some() && mem::replace(&mut self.asked_in, term) != term
     }
 
-    /// The read was answered. `term`: the one in which this member still leads.
+    /// Handles the result of the read that `led_by_us` asked for. `term` is `Some` if this member is still the leader.
     pub(in crate::member) fn serves(&mut self, serves: bool, term: Option<Term>) {
         let asked_in = self.asked_in.take();
         if serves
@@ -82,7 +82,7 @@ impl Leases {
         self.lessor.due(self.now())
     }
 
-    /// A command of the lessor was refused and will not take effect.
+    /// Tells the lessor that one of its commands was rejected, and when to retry it.
     pub(in crate::member) fn refused(&mut self, command: &Command, was_in_log: bool) {
         let again = self.now() + if was_in_log { AGAIN_LATER } else { AGAIN_SOON };
         self.lessor.refused(command, again);

@@ -1,13 +1,15 @@
-//! Tokens of users that have logged in, etcd's simple ones. Each member keeps its own, in memory, and writes nothing at a login.
+//! Login tokens, like etcd's "simple" tokens. Each member keeps its tokens in memory, so a login writes nothing.
 //!
 //! ```text
 //!   cfkdbNGWopcimRlf.8e9e05c52164694d
-//!   random           the member that has made it, and that others ask about it, once
+//!   random           the issuing member; other members verify the token there, once
 //! ```
 //!
-//! A token ends when it has not been used at this member for its TTL, on the monotonic clock. As in etcd, each member measures that
-//! by itself, and forgets its tokens when it stops: then clients log in again. Whether the user still has the same password, and
-//! authentication is still on, is looked up at each use (`AuthState::is_login_valid`).
+//! A token expires when it has not been used at this member for its TTL, measured on the monotonic clock. As in etcd,
+//! each member tracks expiry independently and forgets its tokens when it stops. Clients then log in again.
+//!
+//! On each use, `AuthState::is_login_valid` checks that the user's password is unchanged and that authentication is
+//! still enabled.
 
 use std::{
     collections::HashMap,
@@ -18,10 +20,10 @@ use crate::types::NodeId;
 
 use crate::member::board::secret::draw;
 
-/// About 150 bytes each. Beyond that, the one that ends next makes room.
+/// The maximum number of tokens, about 150 bytes each. At the limit, the token that expires next is evicted.
 const KNOWN_MAX: usize = 10_000;
 
-/// What a token stands for.
+/// The user that a token identifies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
     pub user: String,
@@ -29,6 +31,7 @@ pub struct Login {
     pub at: u64,
 }
 
+/// A stored login and its expiry time.
 struct Known {
     login: Login,
     ttl: Duration,
@@ -41,7 +44,7 @@ pub(in crate::member) struct Logins {
 }
 
 impl Logins {
-    /// Adds a login that was made here, or that another member has told.
+    /// Adds a login that this member issued or that another member has verified.
     pub(in crate::member) fn add(&mut self, token: String, login: Login, ttl: Duration, now: Instant) {
         if self.known.len() >= KNOWN_MAX {
             self.known.retain(|_, known| now < known.until);
@@ -55,7 +58,7 @@ impl Logins {
         self.known.insert(token, Known { login, ttl, until: now + ttl });
     }
 
-    /// The login of this token, which lasts longer now.
+    /// Returns the token's login and extends its lifetime.
     pub(in crate::member) fn used(&mut self, token: &str, now: Instant) -> Option<Login> {
         let known = self.known.get_mut(token)?;
         if now >= known.until {
@@ -67,14 +70,14 @@ impl Logins {
     }
 }
 
-/// A new token of this member.
+/// Generates a new token that is issued by `member`.
 pub(in crate::member) fn make_token(member: NodeId) -> String {
     const LETTERS: &[u8; 64] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijkl";
     let letters = draw().map(|byte| char::from(LETTERS[usize::from(byte % 64)]));
     format!("{}.{member}", String::from_iter(letters))
 }
 
-/// The member that has made a token.
+/// The member that issued the token.
 pub(in crate::member) fn maker(token: &str) -> Option<NodeId> {
     let (_, member) = token.rsplit_once('.')?;
     u64::from_str_radix(member, 16).ok().map(NodeId)

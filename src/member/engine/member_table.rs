@@ -1,4 +1,5 @@
-//! The member table: the members according to Raft, and the store's rows about them.
+//! The member table: an in-memory copy of the store's rows for members, cluster settings and users. Combined with
+//! Raft's membership, it determines which peers to connect to.
 
 use std::{collections::BTreeMap, mem, rc::Rc};
 
@@ -11,25 +12,25 @@ use crate::{
 
 use super::handle::MemberInfo;
 
-/// Holds what is applied on this board.
+/// The rows as applied on this board, plus what this board has learned about members from other sources.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::member) struct MemberTable {
     rows: BTreeMap<NodeId, MemberRow>,
     pub(in crate::member) cluster: ClusterRow,
     pub(in crate::member) users: Rc<AuthState>,
-    /// Members whose addition is not applied yet: they may be needed to commit it.
+    /// Members whose addition has not been applied yet. Their votes may be needed to commit it.
     coming: BTreeMap<NodeId, MemberRow>,
-    /// URLs at which a search has found members.
+    /// URLs at which discovery has found members.
     hints: BTreeMap<NodeId, PeerUrl>,
-    /// The voters, as one of them has told this board. Used by a board that was admitted and has had no contact with the leader
-    /// yet.
+    /// The voters, as reported by one of them. Used by a board that has been admitted but has not yet heard from the
+    /// leader.
     told: BTreeMap<NodeId, MemberRow>,
-    /// Names from --initial-cluster, of members that have not told theirs yet.
+    /// Names from `--initial-cluster`, for members that have not published their names yet.
     given: BTreeMap<NodeId, String>,
 }
 
 impl MemberTable {
-    /// Rows in a format that this build cannot read are left out.
+    /// Skips member rows in a format that this version cannot read.
     pub(in crate::member) fn new(rows: &[(NodeId, Bytes)]) -> MemberTable {
         let mut member_table = MemberTable::default();
         for (id, row) in rows {
@@ -54,7 +55,7 @@ impl MemberTable {
         let before = mem::replace(self, MemberTable::new(rows));
         self.coming.clone_from(&before.coming);
         self.coming.retain(|id, _| !self.rows.contains_key(id));
-        // A member that has published a new URL needs no URL from a search.
+        // Drop the discovered URL of a member that has published a new URL.
         let urls = |table: &MemberTable, id| table.newest(id).map(|row| row.peer_urls.clone());
         let mut hints = before.hints.clone();
         hints.retain(|id, _| urls(&before, *id) == urls(self, *id));
@@ -72,13 +73,15 @@ impl MemberTable {
         }
     }
 
-    /// Uses `newest`, because after a power cut the log may have the members while no leader has confirmed yet that its entries
-    /// are committed. False: the URL was known.
+    /// Records a URL at which a member was found. Returns false if the URL was already known or the member is unknown.
+    ///
+    /// This uses `newest` because, after a power cut, a member may exist only in log entries that no leader has
+    /// confirmed as committed yet.
     pub(in crate::member) fn heard_of(&mut self, id: NodeId, url: PeerUrl) -> bool {
         self.newest(id).is_some() && self.hints.insert(id, url.clone()) != Some(url)
     }
 
-    /// False: they were known.
+    /// Records the voters in a member list received from `url`. Returns false if nothing changed.
     pub(in crate::member) fn heard_of_all(&mut self, told: MemberList, url: PeerUrl) -> bool {
         let voters = told.members.into_iter().filter(|entry| !entry.is_learner);
         let rows = voters.filter_map(|entry| Some((entry.id, MemberRow::decode(&entry.row).ok()?)));
@@ -100,12 +103,12 @@ impl MemberTable {
         self.rows.keys().any(|id| *id != me)
     }
 
-    /// The row of a member, also if its addition is not applied yet.
+    /// The row of a member, even if its addition has not been applied yet.
     pub(in crate::member) fn newest(&self, id: NodeId) -> Option<&MemberRow> {
         self.rows.get(&id).or(self.coming.get(&id))
     }
 
-    /// The URLs at which the others reach a member, also if its addition is not applied yet.
+    /// The peer URLs of a member, even if its addition has not been applied yet.
     pub(in crate::member) fn peer_urls(&self, id: NodeId) -> &[String] {
         self.newest(id).map_or(&[], |row| &row.peer_urls)
     }
@@ -124,13 +127,13 @@ impl MemberTable {
         self.rows.values().any(|row| !row.key.is_empty())
     }
 
-    /// The ids, in hexadecimal, and the names.
+    /// Each member's id in hexadecimal, and its name.
     pub(in crate::member) fn names(&self) -> impl Iterator<Item = (String, String)> + '_ {
         let ids = self.rows.keys().chain(self.coming.keys().filter(|id| !self.rows.contains_key(id)));
         ids.map(|id| (id.to_string(), self.name(*id).to_owned()))
     }
 
-    /// Empty: it is not known.
+    /// The member's name, or an empty string if it is unknown.
     pub(in crate::member) fn name(&self, id: NodeId) -> &str {
         let told = self.newest(id).map(|row| row.name.as_str()).filter(|name| !name.is_empty());
         told.or_else(|| self.given.get(&id).map(String::as_str)).unwrap_or_default()
@@ -140,12 +143,12 @@ impl MemberTable {
         self.given.extend(names);
     }
 
-    /// Has a member other than `except` this name?
+    /// Returns whether a member other than `except` has this name.
     pub(in crate::member) fn is_called(&self, name: &str, except: NodeId) -> bool {
         self.rows.iter().any(|(id, row)| *id != except && row.name == name)
     }
 
-    /// Has a member other than `except` one of these peer URLs?
+    /// Returns whether a member other than `except` has one of these peer URLs.
     pub(in crate::member) fn has_peer_url(&self, urls: &[String], except: Option<NodeId>) -> bool {
         self.rows
             .iter()
@@ -153,13 +156,14 @@ impl MemberTable {
             .any(|(_, row)| row.peer_urls.iter().any(|url| urls.contains(url)))
     }
 
-    /// The feature level that all members support: 0 if one has never served, because its build is unknown.
+    /// The highest feature level that all members support. It is 0 if a member has never served, because that member's
+    /// version is unknown.
     pub(in crate::member) fn level(&self, membership: &Membership) -> u32 {
         let level = |id| self.rows.get(&id).map_or(0, |row| row.level);
         membership.members().map(level).min().unwrap_or(0)
     }
 
-    /// The entries for boards that ask. A member whose row this build cannot read gets an empty one.
+    /// The member list to send to boards that request it. A row that this version cannot read is sent as an empty row.
     pub(in crate::member) fn entries(&self, membership: &Membership) -> Vec<ListedMember> {
         let entry = |id| ListedMember {
             id,
@@ -169,8 +173,10 @@ impl MemberTable {
         membership.members().map(entry).collect()
     }
 
-    /// The members that `peer` connects to. A leader has the newest list. A member that is being removed stays in it until that
-    /// is applied here: a leader that removes itself needs the last acknowledgements of the others to learn that it is removed.
+    /// The members that the `peer` module connects to. The leader has the most recent list.
+    ///
+    /// A member that is being removed stays in the table until the removal is applied here. A leader that removes
+    /// itself needs the other members' final acknowledgements to learn that the removal is committed.
     pub(super) fn peer_table(
         &self,
         membership: &Membership,
@@ -178,8 +184,8 @@ impl MemberTable {
         leader: Option<NodeId>,
     ) -> PeerTable {
         let votes = |id| membership.voters.contains(&id);
-        // A member that has replaced one with a lost disk may have the same URL as its predecessor. This board's own URLs never
-        // lead to another member.
+        // A member that replaced one with a lost disk may have its predecessor's URL. This board's own URLs never lead
+        // to another member, so skip them.
         let mine = self.peer_urls(me);
         let address = |id| MemberAddress {
             id,
@@ -191,8 +197,8 @@ impl MemberTable {
                 .chain(self.hints.get(&id).cloned())
                 .filter(|url| !mine.contains(&url.to_string()))
                 .collect(),
-            // A member without a leader may have a new address that the voters do not know. So it connects to the voters
-            // itself, once a search has found them.
+            // A member without a leader may have a new address that the voters do not know. It therefore connects to
+            // the voters itself, once discovery has found them.
             is_kept: votes(id) && (votes(me) || leader.is_none() && self.hints.contains_key(&id)),
             key: self.newest(id).map_or_else(Bytes::new, |row| row.key.clone()),
             votes: votes(id),
@@ -212,7 +218,7 @@ impl MemberTable {
     }
 }
 
-/// A voter that this board connects to so that the leader notices it. The leader then sends the members.
+/// A voter that a newly admitted board connects to, so that the leader notices the board and sends it the membership.
 fn only_told(id: NodeId, row: &MemberRow) -> MemberAddress {
     MemberAddress {
         id,
@@ -302,7 +308,7 @@ mod tests {
         };
         assert!(member_table.heard_of(NodeId(2), url("is")));
         assert_eq!(called(&member_table), [url("was"), url("is")]);
-        // That it was added is applied, which says nothing new of where it is; what it says itself does.
+        // Applying the addition keeps the discovered URL. Publishing a new URL replaces it.
         member_table.update(&[(NodeId(1), at("me")), (NodeId(2), at("was"))]);
         assert_eq!(called(&member_table), [url("was"), url("is")]);
         member_table.update(&[(NodeId(1), at("me")), (NodeId(2), at("now"))]);

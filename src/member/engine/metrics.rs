@@ -1,4 +1,4 @@
-//! What a member counts and measures, for metrics and status. `api` gives the numbers their names.
+//! A member's counters and measurements, for metrics and status. The `api` module assigns the metric names.
 
 use crate::types::{Histogram, Revision};
 
@@ -11,14 +11,14 @@ pub struct Figures {
     pub proposals_committed: u64,
     /// Entries applied since the start.
     pub proposals_applied: u64,
-    /// Requests under way.
+    /// Requests in progress.
     pub proposals_pending: u64,
     pub proposals_failed: u64,
     pub slow_applies: u64,
     pub slow_requests: u64,
-    /// Time for writing and syncing the log, for each batch.
+    /// The time to write and sync each WAL batch.
     pub log_syncs: DiskTimes,
-    /// Time for writing pending changes into the database, for each transaction.
+    /// The time of each transaction that flushes pending changes to the database.
     pub flushes: DiskTimes,
     pub watchers: u64,
     /// Watchers that are behind: some events have not been sent to them yet.

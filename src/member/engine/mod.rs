@@ -1,4 +1,4 @@
-//! The main thread: its loop, and all that a member knows and decides between two waits.
+//! The main thread's event loop, and the member's in-memory state and decisions.
 
 pub(super) mod accesses;
 pub(super) mod checksums;

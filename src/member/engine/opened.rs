@@ -1,4 +1,4 @@
-//! All that a member begins with, once its files are read.
+//! `Opened`: the state that has been loaded from the data directory and is passed to the engine at startup.
 
 use std::sync::Arc;
 

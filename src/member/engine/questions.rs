@@ -1,4 +1,5 @@
-//! Questions of other members until they are taken up, and own questions until they are answered.
+//! Request/response messaging between members, outside Raft. A `Question` is a request, and a `Reply` is its response.
+//! This module queues incoming requests and matches responses to outgoing requests.
 
 use std::{
     cell::RefCell,
@@ -21,14 +22,14 @@ use crate::member::threads::reply::Slot;
 
 use super::event_loop::{Ask, Engine};
 
-/// The most questions of other members that are being answered at one time, about 1 KB each. A member whose question was
-/// dropped asks again.
+/// The maximum number of incoming requests that are queued or in progress, about 1 KB each. Further requests are
+/// dropped, and their senders retry.
 const QUESTIONS_MAX: usize = 4096;
 
-/// A reply that has not arrived after this time may be lost.
+/// How long to wait for a response before assuming that it was lost.
 const AGAIN_AFTER: Duration = Duration::from_millis(1000);
 
-/// Questions of other members that wait to be answered, and this member's questions that wait for a reply.
+/// Incoming requests that are waiting to be handled, and outgoing requests that are waiting for a response.
 #[derive(Default)]
 pub(in crate::member) struct Questions {
     pub(in crate::member) coming: VecDeque<(NodeId, u64, Question)>,
@@ -39,7 +40,7 @@ pub(in crate::member) struct Questions {
 }
 
 impl Questions {
-    /// Takes the event if it is a question or a reply. True: it did.
+    /// Consumes the event if it is a request or a response. Returns whether it was consumed.
     pub(in crate::member) fn takes(&mut self, event: &mut PeerEvent) -> bool {
         match event {
             PeerEvent::Received(PeerMessage::Question { from, number, question, .. }) => {
@@ -59,9 +60,9 @@ impl Questions {
         true
     }
 
-    /// Registers the slot for a reply, and returns the number of its question.
+    /// Registers the slot for a response, and returns the request number.
     fn expect_reply(&mut self, slot: Rc<Slot<Reply>>) -> u64 {
-        // The first number is random, because a reply to a question from before a restart may still arrive.
+        // Start at a random number, because a response to a request from before a restart may still arrive.
         let number = *self.next.get_or_insert_with(|| fastrand::u64(UNASKED + 1..));
         self.next = Some(number.wrapping_add(1));
         self.asked.insert(number, slot);
@@ -69,7 +70,7 @@ impl Questions {
     }
 }
 
-/// Removes the question from the questions when no task waits for its reply any more.
+/// A guard that unregisters an outgoing request when its task stops waiting for the response.
 struct Asked<'a> {
     questions: &'a RefCell<Questions>,
     number: u64,
@@ -82,6 +83,7 @@ impl Drop for Asked<'_> {
 }
 
 impl Engine {
+    /// Sends a request to another member. Returns `None` on a timeout, a leader change, or a `NotLeading` response.
     pub(in crate::member) async fn ask_of(&self, to: NodeId, question: Question) -> Option<Reply> {
         let slot = Slot::new();
         let number = self.questions.borrow_mut().expect_reply(slot.clone());

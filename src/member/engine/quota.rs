@@ -1,16 +1,17 @@
-//! The store's quota. It is checked before a proposal only: entries in the log are applied on every board.
+//! The store's size quota. It is checked only before a proposal, because every board must apply all committed entries.
 
-/// The part of the quota, in percent, at which the log warns.
+/// The quota usage, in percent, above which Solder logs a warning.
 const WARN_PERCENT: u64 = 80;
 
-/// What clients with limits may fill, in percent. The rest is for all others, and for commands to devices.
+/// The percentage of the quota that restricted clients may fill. The rest is reserved for other clients and for device
+/// commands.
 const LIMITED_PERCENT: u64 = 90;
 
 pub(in crate::member) struct Quota {
     quota_bytes: u64,
     used_bytes: u64,
     pending_bytes: u64,
-    /// The database has room for the changes that may be pending.
+    /// The database has enough free space for the maximum amount of pending changes.
     has_room: bool,
     warned: bool,
 }
@@ -20,7 +21,7 @@ impl Quota {
         Quota { quota_bytes, used_bytes, pending_bytes, has_room: true, warned: false }
     }
 
-    /// What was pending is in the database now: both change together, or it would count twice.
+    /// Records a flush. Both values must change together, or the flushed bytes would be counted twice.
     pub(in crate::member) fn flushed(&mut self, used_bytes: u64, pending_bytes: u64) {
         (self.used_bytes, self.pending_bytes) = (used_bytes, pending_bytes);
         self.warn();
@@ -38,7 +39,7 @@ impl Quota {
         self.has_room
     }
 
-    /// True: this is a change.
+    /// Returns true if the value changed.
     pub(in crate::member) fn set_room(&mut self, has_room: bool) -> bool {
         std::mem::replace(&mut self.has_room, has_room) != has_room
     }
@@ -49,12 +50,12 @@ impl Quota {
         wanted <= self.quota_bytes
     }
 
-    /// Is more than 80 % of it used?
+    /// Returns whether more than 80% of the quota is used.
     pub(super) fn is_nearly_used_up(&self) -> bool {
         self.used_bytes.saturating_add(self.pending_bytes) > self.warn_bytes()
     }
 
-    /// Has it room for clients with limits?
+    /// Returns whether restricted clients may still write. See `LIMITED_PERCENT`.
     pub(in crate::member) fn has_room_for_limited(&self) -> bool {
         self.used_bytes.saturating_add(self.pending_bytes) < self.quota_bytes / 100 * LIMITED_PERCENT
     }

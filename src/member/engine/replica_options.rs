@@ -1,4 +1,4 @@
-//! The options of `replica` that follow from those of the member.
+//! Derives the options of `replica` from the member's options.
 
 use std::time::Duration;
 
@@ -6,16 +6,18 @@ use crate::{raft, replica, types::NodeId};
 
 use crate::member::board::options::Options;
 
-/// After this time without a write, one is made that only records what is committed. Seldom, because it wears the card.
+/// After this long without a write, the WAL gets a write that only records the commit index. The interval is long
+/// because each write wears the SD card.
 const MARK_ALONE_AFTER: Duration = Duration::from_secs(60);
 
-/// A small board on Wi-Fi can send each entry this often. Two voters then reach 144 learners in two steps.
+/// How many copies of each entry a small board on Wi-Fi can send. Two voters then reach 144 learners in two hops.
 const RELAY_FANOUT: usize = 8;
 
-/// Sent one by one to a hundred boards, that is 4000 messages a tick: more than Wi-Fi carries.
+/// Sending this many entries individually to 100 boards takes 4000 messages per tick, which is more than Wi-Fi can
+/// carry.
 const RELAY_BUSY_ENTRIES: u64 = 20;
 
-/// This also keeps the connection between leader and learner open, which ends after 30 s without a message.
+/// The check also keeps the connection between leader and learner open. It would close after 30 s without a message.
 const RELAY_CHECK_EVERY: Duration = Duration::from_secs(15);
 
 pub(in crate::member) fn replica_options(options: &Options, id: NodeId) -> replica::Options {
@@ -47,5 +49,5 @@ pub(in crate::member) fn replica_options(options: &Options, id: NodeId) -> repli
     }
 }
 
-/// The size of a piece of the store that is sent to another member. One piece is in memory at each end.
+/// The chunk size for transferring the store to another member. Each side holds one chunk in memory.
 pub(in crate::member) const TRANSFER_PIECE_BYTES: u64 = 256 << 10;

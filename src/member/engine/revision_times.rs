@@ -1,7 +1,8 @@
-//! When revisions were made, as far as this member saw it happen.
+//! Records when revisions were created, as observed by this member.
 //!
-//! The store has no times, because boards may have no clock. These are kept in memory, by the monotonic clock. Revisions from before the
-//! start have none, and neither have those that this member received late, after a lost connection or a pause.
+//! The store has no timestamps, because boards may have no real-time clock. These times are kept in memory and use the
+//! monotonic clock. Revisions from before startup have no time. Neither do revisions that this member received late,
+//! after a lost connection or a pause.
 
 use std::{
     collections::VecDeque,
@@ -14,13 +15,13 @@ use crate::types::Revision;
 /// Revisions within this time share one entry. Times are shown to the minute.
 const PRECISION: Duration = Duration::from_secs(10);
 
-/// 20 kB. With changes all the time this covers more than the hour of history that boards keep.
+/// About 20 kB. Even with continuous writes, this covers more than the hour of history that boards keep.
 const SPANS_MAX: usize = 512;
 
-/// A follower that has had a leader for this long has received what it had missed.
+/// A follower that has had a leader for this long is assumed to have caught up.
 const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 
-/// How new the revisions are that a member applies.
+/// Whether the member is applying revisions as they are created, or is catching up.
 #[derive(Clone, Copy)]
 pub(super) enum Freshness {
     Leads,
@@ -33,7 +34,7 @@ pub(in crate::member) struct RevisionTimes {
     spans: VecDeque<(RangeInclusive<Revision>, Instant)>,
     /// The last tick, unless the member was behind then.
     last: Option<(Revision, Instant)>,
-    /// Since when the member has not been behind.
+    /// When the member last stopped being behind.
     since: Option<Instant>,
 }
 
@@ -71,7 +72,7 @@ impl RevisionTimes {
 mod tests {
     use super::{Freshness::*, *};
 
-    /// The second of each revision from 1 to 6, after ticks with second, revision and freshness.
+    /// Runs ticks of (second, revision, freshness), and returns the recorded second for each of the revisions 1 to 6.
     fn seconds(ticks: &[(u64, i64, Freshness)]) -> [Option<u64>; 6] {
         let (start, mut times) = (Instant::now(), RevisionTimes::default());
         for (second, revision, freshness) in ticks {

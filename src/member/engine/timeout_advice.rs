@@ -1,9 +1,11 @@
-//! Advice on timeouts, from the round trips and syncs that a leader measures.
+//! Suggests Raft timeouts based on the round-trip and sync times that the leader measures.
 //!
-//! - The heartbeat interval should not be shorter than a round trip (etcd's tuning guide): answers would always come late.
-//! - An election (request, answer, a sync at both ends) must be over well before another member's election timeout.
+//! - The heartbeat interval should be at least one round trip (etcd's tuning guide). Otherwise responses always arrive
+//!   late.
+//! - An election (request, response, and a sync at both ends) must finish well before another member's election
+//!   timeout.
 //!
-//! The second worst measurement of the last minutes counts, so that a single hiccup changes nothing.
+//! The advice uses the second worst measurement of the last few minutes, so that a single outlier has no effect.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +14,7 @@ use crate::rpc::{Condition, conditions::TIMEOUTS_TOO_SHORT};
 /// Measurements count for at least one window and at most two.
 const WINDOW: Duration = Duration::from_secs(150);
 
-/// There is no advice from fewer measurements.
+/// The minimum number of measurements needed for advice.
 const SAMPLES_MIN: u32 = 5;
 
 /// Suggested timeouts are multiples of this.
@@ -72,7 +74,7 @@ impl Advice {
         }
     }
 
-    /// What was measured, and the heartbeat interval and election timeout that would suit, if those in use are too short.
+    /// If the current timeouts are too short, returns a condition with the measurements and suitable timeouts.
     pub(super) fn suggest(&self, heartbeat: Duration, election: Duration) -> Option<Condition> {
         let round_trip = self.links[0].with(self.links[1])?;
         let sync = self.syncs[0].with(self.syncs[1]).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The hub of all watches in the engine's loop, and the tasks that wait for it.
+//! Drives the watch hub from the event loop, and wakes the tasks that are waiting for watch messages.
 
 use std::{
     cell::OnceCell,
@@ -22,9 +22,10 @@ pub struct WatchEvent {
     pub record: RevRecord,
     /// The previous value, if a watcher of this event asked for it and there was one.
     pub prev: Option<RevRecord>,
-    /// For the caller: the event is encoded once for all watchers. [without prev_kv, with prev_kv]
+    /// A cache that lets the caller encode the event once for all watchers. Index 0 is without `prev_kv`, and index 1
+    /// is with it.
     pub encoded: [OnceCell<Box<[u8]>>; 2],
-    /// The memory of a message with large events, this one among them.
+    /// The memory reserved for the large message that contains this event.
     share: OnceCell<Rc<Share>>,
 }
 
@@ -40,7 +41,7 @@ impl WatchEvent {
 pub struct SharedEvent(Rc<WatchEvent>);
 
 impl SharedEvent {
-    /// Some watcher has got memory for the event.
+    /// Returns whether a watcher has already reserved memory for this event.
     pub(in crate::member) fn has_share(&self) -> bool {
         self.share.get().is_some()
     }
@@ -50,7 +51,7 @@ impl SharedEvent {
         self.share.get().cloned()
     }
 
-    /// The share belongs to the event until the last watcher has been sent it.
+    /// Attaches a memory reservation to the event. It is released once the event has been sent to its last watcher.
     pub(in crate::member) fn keep(&self, share: &Rc<Share>) {
         let _ = self.share.set(share.clone());
     }
@@ -77,7 +78,7 @@ impl Event for SharedEvent {
         self.record.tombstone
     }
 
-    /// Without the encoded form, which is about as large again.
+    /// Excludes the encoded form, which takes about the same amount again.
     fn weight_bytes(&self) -> u64 {
         self.record.weight_bytes() + self.prev.as_ref().map_or(0, RevRecord::weight_bytes)
     }
@@ -88,7 +89,7 @@ pub type WatchMessage = Message<SharedEvent>;
 
 pub type WatchNews = HubNews<SharedEvent>;
 
-/// The hub, with the tasks that wait.
+/// The watch hub and the wakers of its waiting tasks.
 pub(in crate::member) struct Watches {
     pub(in crate::member) hub: Hub<SharedEvent>,
     /// Indexed by stream.
@@ -122,7 +123,7 @@ impl Watches {
         self.hub.scan()
     }
 
-    /// Wakes all tasks: they may have a reason to stop waiting.
+    /// Wakes all tasks, so that they can check whether they should stop waiting.
     pub(in crate::member) fn wake_all(&mut self) {
         self.wakers.iter_mut().filter_map(Option::take).for_each(Waker::wake);
     }
@@ -142,6 +143,7 @@ impl Watches {
         Poll::Pending
     }
 
+    /// Records that the stream's task is no longer waiting for a message.
     pub(in crate::member) fn rest(&mut self, stream: StreamId) {
         self.hub.rest(stream);
         if let Some(waker) = self.wakers.get_mut(stream.0 as usize) {

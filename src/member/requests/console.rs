@@ -1,9 +1,9 @@
-//! Proof that a client may write this board's data directory, as only root and the service may. With it, root's password can be set
-//! anew when it is lost.
+//! Lets a local client prove that it can write to this board's data directory, which only root and the service can.
+//! This proof allows resetting a lost root password.
 //!
 //! ```text
-//!   client   writes 32 digits into DATA/console, and sends them
-//!   member   compares them, and removes the file: they are good for one request
+//!   client   writes 32 random hex digits to DATA/console, and sends them with its request
+//!   member   compares them and deletes the file, so the digits are valid for one request
 //! ```
 
 use std::{
@@ -25,11 +25,11 @@ const FILE: &str = "console";
 
 const BYTES: usize = 32;
 
-/// The scheme of the header `Authorization` that has the digits.
+/// The `Authorization` header scheme that carries the digits.
 pub const SCHEME: &str = "Console";
 
 impl Member {
-    /// Has the client of these digits written them into the data directory just now?
+    /// Returns whether `digits` match the file in the data directory. On a match, the file is deleted.
     pub async fn is_from_console(&self, digits: &[u8]) -> bool {
         let (path, digits) = (self.engine.options.data_dir.join(FILE), digits.to_vec());
         smol::unblock(move || {
@@ -41,16 +41,17 @@ impl Member {
     }
 }
 
-/// Writes new digits into a data directory, readable for its owner alone, and returns them. Errors: this user may not do so.
+/// Writes new digits to a file that only the data directory's owner can read, and returns them. Fails if this user
+/// lacks permission.
 pub fn prove(data_dir: &Path) -> io::Result<String> {
     let owner = fs::metadata(data_dir)?;
     let path = data_dir.join(FILE);
-    // One that is left there may have had other permissions.
+    // A leftover file may have different permissions.
     unless_missing(fs::remove_file(&path))?;
     let digits = hex(draw());
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
     file.write_all(digits.as_bytes())?;
-    // Not by its path: the service could put a link to another file there, and root would give that away.
+    // Use the descriptor, not the path. The service could swap in a symlink, and root would then chown its target.
     fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
     Ok(digits)
 }

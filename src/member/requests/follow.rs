@@ -1,4 +1,4 @@
-//! What agents on this board follow: keys as its own store has them, and every later change. It works without a leader.
+//! Local reads and watches for the agents on this board. They use the board's own store, so they work without a leader.
 
 use crate::{
     member::engine::{
@@ -11,11 +11,12 @@ use crate::{
 
 use super::{range::RangeReader, watches::WatchRequest};
 
-/// What an agent holds in memory at once. Any client can write below the prefixes that agents read.
+/// The maximum size of one read. It is needed because any client can write under the prefixes that agents read.
 const BYTES_MAX: u64 = 8 << 20;
 
 impl Member {
-    /// A range as this board's own store has it, with the newest revision there. Errors: also `RequestTooLarge`.
+    /// Reads a range from the local store, and returns it with the store's current revision. Fails with
+    /// `RequestTooLarge` if the result exceeds `BYTES_MAX`.
     pub async fn read_here(&self, range: KeyRange) -> Result<(Vec<RevRecord>, Revision), Error> {
         self.read_matching(range, Revision(0), |_| true).await
     }
@@ -70,7 +71,8 @@ async fn collect(
     }
 }
 
-/// What a watch has to tell. `None`: this board was away for longer than history is kept, so everything has to be read again.
+/// The events in a watch message. Returns `None` if the history was compacted while this board was offline. The caller
+/// must then read everything again.
 pub fn changes_in(news: WatchNews) -> Option<Vec<SharedEvent>> {
     match news {
         WatchNews::Progress => Some(Vec::new()),
@@ -79,7 +81,7 @@ pub fn changes_in(news: WatchNews) -> Option<Vec<SharedEvent>> {
     }
 }
 
-/// The changes of a range after this revision.
+/// A watch request for the changes to `range` after `revision`.
 pub fn changes_after(range: KeyRange, revision: Revision) -> WatchRequest {
     WatchRequest { range, start: revision.next(), ..WatchRequest::default() }
 }

@@ -1,4 +1,5 @@
-//! Whether this member is current, and the conditions of this member and of the whole cluster.
+//! Reports whether this member's data is up to date, and the conditions (problems) of this member and the whole
+//! cluster.
 //!
 //! Conditions travel over the peer connections, so they reach `solder status` even if boards serve clients only on loopback. They are
 //! collected on request. An idle cluster sends nothing.
@@ -41,7 +42,7 @@ impl Member {
         self.engine.look(|core| core.health.reported.retain(|_, condition| !condition.is(code)));
     }
 
-    /// The conditions that this member knows of by itself.
+    /// The conditions that this member knows of locally.
     pub fn conditions(&self) -> Vec<Condition> {
         let voters = self.why_no_leader().or_else(|| self.missing_voters());
         let named =

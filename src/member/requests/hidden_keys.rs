@@ -1,11 +1,11 @@
 //! Rewrites clients' commands so that they do not touch the cluster's own keys (see `types::private`).
 //!
 //! ```text
-//!   delete \0 to \0    ->  txn: delete \0 to /_solder/, delete /_solder0 to \0       and one answer made of both
+//!   delete \0 to \0    ->  txn: delete \0 to /_solder/, delete /_solder0 to \0       the two results are merged
 //! ```
 //!
-//! A command is rewritten before it is proposed, so that members of all builds apply the same. Ranges that a transaction reads
-//! are not rewritten: hidden keys are left out when their results are read.
+//! A command is rewritten before it is proposed, so members of every version apply the same command. Ranges that a
+//! transaction reads are not rewritten. Hidden keys are filtered out when the results are read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,17 +25,22 @@ use crate::member::{
 
 use super::range::RangeReader;
 
-/// A comparison of a range in two parts may depend on which of them has keys. If that changes meanwhile, the command is
-/// rewritten again, this often.
+/// The maximum number of attempts to propose a transaction. When a compared range is split in two, the rewritten
+/// comparison can depend on which part has keys. If that changes concurrently, the transaction is rewritten and
+/// retried.
 const TRIES: usize = 20;
 
-/// Which ranges have no keys.
+/// Whether each range is empty.
 type Empty = BTreeMap<KeyRange, bool>;
 
 impl Member {
-    /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never `Refused`: that is the error.
-    /// `Error::Timeout`: it is unknown whether the command takes effect. `Error::Founding`: the cluster is not founded yet.
-    /// `Error::PrivateKeys`: the command concerns keys that are hidden from clients. `Error::LeaseNotFound`: it uses a lease of such keys.
+    /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never `Refused`, because a
+    /// rejection is returned as an error. Errors include:
+    ///
+    /// - `Timeout`: it is unknown whether the command will take effect.
+    /// - `Founding`: the cluster has not formed yet.
+    /// - `PrivateKeys`: the command targets keys that are hidden from clients.
+    /// - `LeaseNotFound`: the command uses a lease that belongs to hidden keys.
     pub async fn propose(&self, command: Command) -> Result<Applied, Error> {
         for lease in leases_of(&command) {
             self.check_lease(lease).await?;
@@ -97,7 +102,7 @@ impl Member {
     pub(super) async fn unseen_leases(&self) -> Result<BTreeSet<LeaseId>, Error> {
         let range = KeyRange::prefix(PRIVATE);
         let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
-        // As this member's own store has them.
+        // Read from the local store.
         let reader = RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
         let leases: BTreeSet<LeaseId> = reader.filter_map(|row| Some(row.lease)).await?;
         let check = move |store_thread: &mut StoreThread| {
@@ -112,7 +117,7 @@ impl Member {
         self.engine.query(check).await
     }
 
-    /// For clients, leases of hidden keys do not exist.
+    /// Returns whether the lease belongs to hidden keys. Clients must see such a lease as nonexistent.
     pub(super) async fn is_hidden_lease(&self, id: LeaseId) -> Result<bool, Error> {
         self.engine.query(move |store_thread| Ok(store_thread.store().is_private_lease(id)?)).await
     }
@@ -122,7 +127,7 @@ impl Member {
     }
 }
 
-/// The leases that the command's puts name.
+/// The leases that the command's puts refer to.
 fn leases_of(command: &Command) -> Vec<LeaseId> {
     fn of_txn(txn: &TxnRequest, found: &mut Vec<LeaseId>) {
         for op in txn.success.iter().chain(&txn.failure) {
@@ -144,8 +149,8 @@ fn leases_of(command: &Command) -> Vec<LeaseId> {
     found
 }
 
-/// The parts of compared ranges for which it matters whether they have keys. If a comparison does not hold for a missing key, a
-/// part without keys must be left out, unless the other part has none either.
+/// Collects the parts of split comparison ranges whose emptiness affects the rewrite. If a comparison fails for a
+/// missing key, an empty part must be omitted, unless both parts are empty.
 fn find_doubtful(txn: &TxnRequest, found: &mut Vec<KeyRange>) -> Result<(), Error> {
     for compare in &txn.compare {
         if let Seen::Parts(low, high) = compare.range.seen()?
@@ -160,6 +165,7 @@ fn find_doubtful(txn: &TxnRequest, found: &mut Vec<KeyRange>) -> Result<(), Erro
     })
 }
 
+/// Rewrites a transaction so that it covers only the keys that clients can see.
 fn seen_txn(txn: &TxnRequest, empty: &Empty) -> Result<TxnRequest, Error> {
     let mut compare = Vec::with_capacity(txn.compare.len());
     for given in &txn.compare {
@@ -198,13 +204,13 @@ fn seen_op(op: &TxnOp, empty: &Empty) -> Result<TxnOp, Error> {
     }
 }
 
-/// A comparison that fails if the range has got its first key, or lost its last one, since.
+/// A comparison that fails if the range's emptiness no longer matches `is_empty`.
 fn stays(range: &KeyRange, is_empty: bool) -> Compare {
     let result = if is_empty { CompareResult::Equal } else { CompareResult::Greater };
     Compare { range: range.clone(), result, value: CompareValue::Version(0) }
 }
 
-/// The outcome of the transaction inside a guard that held.
+/// Extracts the outcome of the nested transaction from a guard transaction that succeeded.
 fn inner(outcome: Outcome) -> Outcome {
     let TxnOutcome { revision, mut parts, .. } = txn_of(outcome);
     match parts.pop() {
@@ -220,7 +226,7 @@ pub(in crate::member) fn txn_of(outcome: Outcome) -> TxnOutcome {
     }
 }
 
-/// The outcome in the form of the client's command: where one delete became two, they are one again.
+/// Reshapes the outcome to match the client's command, by merging the results of each delete that was split in two.
 fn joined(txn: &TxnRequest, outcome: Outcome) -> Outcome {
     let TxnOutcome { revision, succeeded, parts } = txn_of(outcome);
     Outcome::Txn(TxnOutcome { revision, succeeded, parts: joined_parts(txn, succeeded, parts) })
@@ -240,7 +246,7 @@ fn joined_parts(txn: &TxnRequest, succeeded: bool, parts: Vec<TxnPart>) -> Vec<T
     ops.iter().zip(parts).map(join).collect()
 }
 
-/// Joins two deletes. The previous values of both can be read at the revision before the first.
+/// Merges two delete results. The previous values of both can be read at the revision before the first.
 fn one_delete(delete: &DeleteRangeRequest, parts: Vec<TxnPart>) -> DeleteOutcome {
     let parts = parts.into_iter().map(|part| match part {
         TxnPart::Delete(part) => part,

@@ -1,10 +1,10 @@
-//! Takes the checksum of all keys, for the comparison with other members (`engine::checksums`).
+//! Computes the checksum of all keys, for comparison with other members (`engine::checksums`).
 
 use crate::{replica::DigestOf, store::HashAt};
 
 use crate::member::engine::handle::Member;
 
-/// Takes the checksum of all keys at each compaction, as long as the member runs.
+/// A background task that computes the checksum of all keys after each compaction.
 pub(in crate::member) async fn answer_checks<T>(member: Member) -> T {
     loop {
         let revision = member.engine.to_check.get().await;

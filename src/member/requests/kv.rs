@@ -1,4 +1,5 @@
-//! The requests of clients to a member, except for watches, leases and snapshots.
+//! The basic client requests: proposals, reads, compaction, alarms and status. Watches, leases and snapshots have their
+//! own modules.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -53,7 +54,7 @@ impl Engine {
         reply.get().await
     }
 
-    /// Waits for a turn among the queries of the store. It is held until the answer arrives.
+    /// Waits for a permit to query the store. The caller holds the permit until the result arrives.
     async fn query_slot(&self) -> Result<Share, Error> {
         self.serves()?;
         match self.queries.try_share(1) {
@@ -62,7 +63,7 @@ impl Engine {
         }
     }
 
-    /// Waits for some work, but no longer than for the answer to a request.
+    /// Waits for `work`, for at most the request timeout.
     pub(super) async fn in_time(&self, work: impl Future<Output = ()>) -> Result<(), Error> {
         within(self.request_timeout(), work).await.ok_or(Error::Timeout)
     }
@@ -85,7 +86,7 @@ impl Engine {
         reply.get().await
     }
 
-    /// Errors: this member serves no requests.
+    /// Fails if this member is stopping or its data is corrupt.
     fn serves(&self) -> Result<(), Error> {
         match self.look(|core| core.is_corrupt) {
             _ if self.is_stopping() => Err(Error::NoLeader),
@@ -98,8 +99,8 @@ impl Engine {
         self.propose_allowed(command, None).await
     }
 
-    /// `allowed_at`: the auth revision under which a client may do this. If it has changed when the command is applied, the command
-    /// is refused.
+    /// `allowed_at` is the auth revision at which the client was authorized. If the auth revision has changed by the
+    /// time the command is applied, the command is rejected.
     async fn propose_allowed(&self, command: &Command, allowed_at: Option<u64>) -> Result<Applied, Error> {
         self.serves()?;
         let has_users = self.look(|core| core.member_table.cluster.level >= Command::LEVEL_OF_USERS);
@@ -119,7 +120,7 @@ impl Engine {
     }
 
     async fn founded(&self) -> Result<(), Error> {
-        // A board that has just joined may not know yet that the cluster is being founded.
+        // A board that has just joined may not know yet that the cluster is still forming.
         if self.look(|core| !core.knows_cluster()) {
             self.request(Ask::Barrier).await?;
             self.look(|core| core.heard_of_cluster());
@@ -135,7 +136,7 @@ impl Engine {
 
     fn check_room(&self, command: &Command, bytes: u64) -> Result<(), Error> {
         self.look(|core| {
-            // The store refuses all others when it applies them (`TxnRequest::puts_at_top`).
+            // The store rejects the other commands when it applies them (`TxnRequest::puts_at_top`).
             if matches!(command, Command::Txn(_)) && core.has_alarm(AlarmKind::NoSpace) {
                 return Err(Error::NoSpace);
             }
@@ -148,8 +149,8 @@ impl Engine {
     }
 }
 
-/// How long a write waits for missing boards. Then the client gets an error that tells how many are missing, before its own
-/// timeout.
+/// How long a write waits for missing founding boards. It is short, so that the client receives an error with the
+/// number of missing boards before its own timeout.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The commands that etcd checks against the quota: puts, transactions with a put, new leases.
@@ -175,7 +176,7 @@ fn is_of_data(command: &Command) -> bool {
 }
 
 impl Member {
-    /// How long ago a revision was made. `None`: this member did not see it happen.
+    /// How long ago a revision was created, or `None` if this member did not observe it.
     pub fn age_of(&self, revision: Revision) -> Option<std::time::Duration> {
         self.engine.look(|core| core.time_of(revision)).map(|at| at.elapsed())
     }
@@ -184,11 +185,11 @@ impl Member {
         Member { engine, allowed_at: Cell::new(None) }
     }
 
-    /// Proposes a client's command. Changes of keys or leases wait until the cluster is founded, so that nothing is
-    /// acknowledged that only one of the founding boards has.
+    /// Proposes a client's command. Changes to keys or leases wait until the cluster has formed, so that no
+    /// acknowledged write exists on only one founding board.
     pub(super) async fn propose_for_client(&self, command: &Command) -> Result<Applied, Error> {
         if is_of_data(command) {
-            // A board with a full disk may never get what it would wait for here.
+            // Fail early, because a board with a full disk may never receive the entries that `founded` waits for.
             if needs_room(command) && !self.engine.look(|core| core.quota.has_room()) {
                 return Err(Error::NoSpace);
             }
@@ -227,13 +228,13 @@ impl Member {
         }
     }
 
-    /// Waits until everything is applied that was known to be committed before this member started. Reads wait for it by
-    /// themselves.
+    /// Waits until all entries that were known to be committed before this member started are applied. Reads wait for
+    /// this automatically.
     pub async fn replayed(&self) {
         self.engine.replayed().await;
     }
 
-    /// The progress of that. `None`: everything is applied.
+    /// Describes the progress of the log replay, or returns `None` once it is complete.
     pub fn starting(&self) -> Option<String> {
         self.engine.look(|core| core.starting()).map(|condition| condition.details)
     }
@@ -249,12 +250,12 @@ impl Member {
         self.engine.propose(&command).await
     }
 
-    /// Includes keys that are hidden from clients.
+    /// A linearizable read that includes keys that are hidden from clients.
     pub(in crate::member) async fn range_of_all(&self, request: RangeRequest) -> Result<RangeReader, Error> {
         RangeReader::begin(&self.engine, request, false, |at| Ok(RangeCursor::new(at))).await
     }
 
-    /// `physical`: returns only once the compacted history is removed from the database.
+    /// Compacts the history. If `physical` is set, waits until the history has been removed from the database.
     pub async fn compact(&self, revision: Revision, physical: bool) -> Result<(), Error> {
         self.propose(Command::Compact { revision }).await?;
         if physical {
@@ -281,7 +282,8 @@ impl Member {
         Ok(self.engine.look(|core| core.active_alarms()))
     }
 
-    /// Waits until `to` leads. Errors: `NotLeader`: the leader has to be asked.
+    /// Transfers leadership and waits until `to` is the leader. Fails with `NotLeader` unless this member is the
+    /// leader.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), Error> {
         if !self.engine.look(|core| core.is_leader()) {
             return Err(Error::NotLeader);
@@ -316,7 +318,7 @@ impl Member {
         }))
     }
 
-    /// Is less than nine tenths of the quota used? Clients with limits get no more.
+    /// Returns whether less than 90% of the quota is used. Restricted clients cannot write beyond that.
     pub fn has_room_for_limited(&self) -> bool {
         self.engine.look(|core| core.quota.has_room_for_limited())
     }
@@ -330,8 +332,8 @@ impl Member {
         self.engine.beats.pulse()
     }
 
-    /// Accepts no more requests, answers those under way, and writes pending changes into the database. Then the member's
-    /// future ends.
+    /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending changes to the
+    /// database. The member's future then completes.
     pub async fn stop(&self) {
         self.record_accesses().await;
         self.engine.stop().await;

@@ -1,14 +1,15 @@
-//! Questions that only the leader can answer, such as the remaining time of a lease, and the leader's request to a learner that
-//! is about to vote (`ca_key`).
+//! Sends and handles requests that only the leader can serve, such as a lease's remaining TTL. It also handles the
+//! leader's request that a learner fetch the CA key before its promotion (`ca_key`).
 //!
 //! ```text
-//!   request at a follower -- Question --> the leader's questions -- clerk: a task for each, which answers as for the leader's clients
-//!                         <-- Reply -----
+//!   follower -- Question --> leader: queues it, then handles it in its own task like a local client's request
+//!            <-- Reply -----
 //! ```
 //!
-//! Asking twice does no harm. So if no reply comes, or the asked member does not lead, the next leader is asked.
+//! These requests are idempotent. If no response arrives, or the recipient is no longer the leader, the request is
+//! retried with the next leader.
 //!
-//! Not here: changes that go through the log. Raft accepts those from any member.
+//! Writes do not use this path, because Raft accepts proposals from any member.
 
 use std::time::{Duration, Instant};
 
@@ -23,11 +24,12 @@ use crate::{
 
 use crate::member::engine::{event_loop::Ask, handle::Member};
 
-/// The time before the next attempt if the asked member did not lead.
+/// The delay before a retry.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Member {
-    /// The leader's reply, or this member's own if it leads. `Error::Timeout`: no leader has answered.
+    /// Sends a request to the leader, or handles it locally if this member is the leader. Fails with `Error::Timeout`
+    /// if no leader responds.
     pub(super) async fn ask_leader(&self, question: Question) -> Result<Reply, Error> {
         if self.engine.is_stopping() {
             return Err(Error::NoLeader);
@@ -58,7 +60,7 @@ fn is_worth_another(reply: &Result<Reply, Error>) -> bool {
     )
 }
 
-/// Answers the questions of other members, as long as the member runs.
+/// A background task that handles requests from other members.
 pub(in crate::member) async fn answer_questions<T>(member: Member) -> T {
     let executor = LocalExecutor::new();
     let arrived = member.engine.questions.borrow().arrived.clone();

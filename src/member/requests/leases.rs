@@ -1,8 +1,8 @@
-//! Leases: the requests of clients, and the lessor in the engine's loop.
+//! Lease requests from clients, and the leader's handler for requests that other members forward to it.
 //!
-//! The lessor leads once a read of this member in its own term is answered: then everything that earlier terms proposed is
-//! applied, and the member serves. Its commands go into the log like those of clients. It is told which of them were refused,
-//! and learns of the others when they are applied.
+//! The leader's lessor is promoted once a linearizable read in its own term succeeds. At that point all entries from
+//! earlier terms are applied, and the member is serving. The lessor's commands go through the Raft log like those of
+//! clients. The lessor is told when a command is rejected, and sees the other commands when they are applied.
 
 use crate::{
     lease::Renewal,
@@ -12,19 +12,19 @@ use crate::{
 
 use crate::member::engine::{core::Core, event_loop::Ask, handle::Member};
 
-/// The number of keys that are read at once.
+/// The number of keys to read per store query.
 const KEYS: usize = 1000;
 
 pub struct TimeToLive {
     /// Whole seconds left.
     pub ttl_s: i64,
     pub granted_ttl_s: i64,
-    /// In order, if they were asked for.
+    /// The lease's keys in sorted order, if they were requested.
     pub keys: Vec<Bytes>,
 }
 
 impl Member {
-    /// `id` 0: an id is chosen. Returns the id and the granted TTL.
+    /// Grants a lease, with a random id if `id` is 0. Returns the id and the granted TTL.
     pub async fn lease_grant(&self, id: LeaseId, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
         let ttl_s = self.engine.look(|core| core.leases.lessor.ttl_s(ttl_s));
         loop {
@@ -40,13 +40,13 @@ impl Member {
         }
     }
 
-    /// Here and below: leases of keys that are hidden from clients do not exist for them.
+    /// Revokes a lease. Like the other public lease methods, it treats leases of hidden keys as nonexistent.
     pub async fn lease_revoke(&self, id: LeaseId) -> Result<(), Error> {
         self.check_lease(id).await?;
         self.propose_for_client(&Command::LeaseRevoke { id, only_in: None }).await.map(drop)
     }
 
-    /// The TTL granted; `None`: there is no such lease (any more).
+    /// Renews a lease. Returns the granted TTL, or `None` if the lease does not exist.
     pub async fn lease_keep_alive(&self, id: LeaseId) -> Result<Option<i64>, Error> {
         if self.is_hidden_lease(id).await? { Ok(None) } else { self.keep_alive(id).await }
     }
@@ -77,7 +77,7 @@ impl Member {
         Ok(Some(TimeToLive { ttl_s, granted_ttl_s, keys }))
     }
 
-    /// The keys of a lease, in order. `as_known_here`: without asking for newer ones, which needs a majority.
+    /// The keys of a lease, in sorted order. If `as_known_here` is set, this is a local read that needs no quorum.
     pub async fn keys_of_lease(&self, id: LeaseId, as_known_here: bool) -> Result<Vec<Bytes>, Error> {
         if self.is_hidden_lease(id).await? {
             Ok(Vec::new())
@@ -88,7 +88,7 @@ impl Member {
 
     /// All leases that this member knows. As in etcd, this needs no majority.
     pub async fn leases(&self) -> Result<Vec<LeaseId>, Error> {
-        // Read first, so that the lease of a key that is written meanwhile is not taken for a client's.
+        // Read the ids first, so that the lease of a concurrently written hidden key is not mistaken for a client's.
         let known = self.engine.look(|core| core.leases.lessor.ids());
         let unseen = self.unseen_leases().await?;
         Ok(known.into_iter().filter(|id| !unseen.contains(id)).collect())
@@ -101,12 +101,12 @@ impl Member {
         self.ask_leader(question).await
     }
 
-    /// This member's answer to a question for the leader, after it has made sure that it leads.
+    /// Handles a request for the leader. Requests that need leadership check for it first.
     pub(super) async fn answer_as_leader(&self, question: Question) -> Result<Reply, Error> {
         match question {
             Question::KeepAlive(id) => self.keep_alive_here(id).await.map(Reply::KeptAlive),
             Question::TimeLeft(id) => {
-                // As in etcd, a leader answers without asking the others.
+                // As in etcd, the leader responds without contacting the other members.
                 if !self.engine.look(|core| core.is_leader() && core.leases.lessor.leads().is_some()) {
                     self.leads().await?;
                 }
@@ -133,7 +133,7 @@ impl Member {
                     self.engine.look(|core| core.is_leader().then(|| core.replica.node().positions()));
                 Ok(positions.map_or(Reply::NotLeading, Reply::Positions))
             }
-            // A learner without the key asks the leader for it by itself.
+            // A learner without the key requests it from the leader automatically.
             Question::CaKey => Ok(Reply::CaKey(self.engine.has_ca_key())),
             Question::Conditions { of_all } => Ok(self.reply_with_conditions(of_all).await),
             Question::Login(token) => Ok(self.reply_of_login(&token)),
@@ -163,7 +163,7 @@ impl Member {
         }
     }
 
-    /// Waits until the lessor of this member leads, after making sure that this member does.
+    /// Confirms that this member is the leader, then waits until its lessor is promoted.
     async fn leads(&self) -> Result<(), Error> {
         if !self.engine.look(|core| core.is_leader()) {
             return Err(Error::NotLeader);

@@ -1,7 +1,7 @@
-//! Explains to operators why nothing can be decided: which voters are missing, since when, at which addresses and why, how many
-//! are needed, and what still works.
+//! Explains a missing leader or lost quorum to operators: which voters are unreachable, since when, at which addresses
+//! and why, how many are needed, and what still works.
 //!
-//! The answer comes from what this board knows, at once: the question arises when no other board answers.
+//! The explanation uses only local state and returns immediately, because it is needed when no other board responds.
 
 use std::time::Duration;
 
@@ -23,17 +23,17 @@ use crate::member::engine::{
 
 use super::settings::MemberRole;
 
-/// Only after this time the advice mentions `solder recover`: used too early, it splits a cluster into two.
+/// The advice mentions `solder recover` only after this time, because recovering too early splits the cluster in two.
 const LOST_AFTER: Duration = Duration::from_secs(autopilot::REPLACE_AFTER_S as u64);
 
-/// The voters, as a board without a leader sees them.
+/// Which voters this board can and cannot reach.
 struct Lack {
     /// This board is a voter.
     votes: bool,
     /// The names of the voters that are reached, this board included if it is one.
     reached: Vec<String>,
     missing: Vec<Missing>,
-    /// How many of the reached voters do not vote because their storage went back in time, and what can be done.
+    /// The number of voters that cannot vote because their storage was rolled back, and advice for the operator.
     old: Option<(usize, String)>,
     /// An election would have ended long ago.
     is_overdue: bool,
@@ -42,12 +42,12 @@ struct Lack {
 struct Missing {
     name: String,
     unreached_for: Duration,
-    /// The address, the reason, and for how long. Empty: unknown.
+    /// The address tried, the error, and the duration. Empty if unknown.
     how: String,
 }
 
 impl Member {
-    /// Why this board knows no leader, and what can be done, in one line. `None`: it knows one.
+    /// Explains in one line why this board has no leader, and what to do. Returns `None` if it has a leader.
     pub fn why_no_leader(&self) -> Option<Condition> {
         if self.has_leader() {
             return None;
@@ -60,14 +60,16 @@ impl Member {
         })
     }
 
-    /// Why requests wait: there is no leader, the cluster is still being founded, or this board is not current.
+    /// Explains why requests are blocked: there is no leader, the cluster is still forming, or this board is out of
+    /// date.
     pub fn why_stuck(&self) -> Option<Condition> {
         self.why_no_leader()
             .or_else(|| self.engine.look(|core| core.founding_advice()))
             .or_else(|| self.why_stale())
     }
 
-    /// Why a write finds no room: which member's disk is full, or which store has reached its quota. `None`: there is room.
+    /// Explains a NOSPACE error: which member's disk is full, or which store has reached its quota. Returns `None` if
+    /// there is enough space.
     pub fn why_no_room(&self) -> Option<String> {
         self.engine.look(|core| core.why_no_room())
     }
@@ -81,8 +83,8 @@ impl Member {
             .find(|one| one.makes_stale() && one.member == me)
     }
 
-    /// Voters that this one does not reach, and what can be done about it. `None`: it reaches all, or is a learner, which does not
-    /// need them.
+    /// Reports the voters that this member cannot reach, and what to do. Returns `None` if it reaches all of them, or
+    /// if it is a learner, which needs no connections to them.
     pub fn missing_voters(&self) -> Option<Condition> {
         let reach = self.engine.peer_reach();
         let Lack { votes, missing, .. } = self.engine.look(|core| lack(core, &reach));
@@ -93,8 +95,8 @@ impl Member {
         })
     }
 
-    /// Where this board has tried to reach a member in vain, why, and for how long. `None`: it reaches it, or needs no connection to
-    /// it.
+    /// Describes the failed connection attempts to a member: the address, the error and the duration. Returns `None` if
+    /// the member is reachable, or if this board needs no connection to it.
     pub fn how_unreached(&self, id: NodeId) -> Option<String> {
         let reach = self.engine.peer_reach();
         let reach = reach.iter().find(|reach| reach.id == id && reach.unreached_for.is_some())?;
@@ -105,8 +107,7 @@ impl Member {
         })
     }
 
-    /// What this board itself sees of each member, for when no leader explains their roles. Empty: the operators choose the
-    /// voters.
+    /// This board's local view of each member's role, for use when there is no leader. Empty if autopilot is off.
     pub(super) fn roles_here(&self) -> Vec<MemberRole> {
         if self.engine.look(|core| core.member_table.cluster.voters_max == 0) {
             return Vec::new();
@@ -157,7 +158,7 @@ fn lack(core: &Core, reach: &[PeerReach]) -> Lack {
 }
 
 impl Core {
-    /// Tells the log why there is no leader.
+    /// Logs why there is no leader.
     pub(in crate::member) fn warn_without_leader(&self, reach: &[PeerReach]) {
         log::warn!("{}", self.departure().unwrap_or_else(|| lack(self, reach).condition()));
     }
@@ -166,7 +167,7 @@ impl Core {
         self.membership().voters.iter().copied().collect()
     }
 
-    /// The address at which a peer is tried, why it is not reached, and for how long.
+    /// Describes an unreachable peer: the address tried, the error and the duration.
     pub(in crate::member) fn how_unreached(&self, reach: &PeerReach) -> String {
         let mine = self.member_table.peer_urls(self.me());
         // A board does not connect to itself.
@@ -178,7 +179,7 @@ impl Core {
         }
     }
 
-    /// A member's name; its id too, if the name is missing or not unique.
+    /// A member's name for display. Includes the id if the name is missing or not unique.
     pub(in crate::member) fn name_of(&self, id: NodeId) -> String {
         let name = match self.member_table.name(id) {
             "" if id == self.me() => &self.options.name,

@@ -1,4 +1,4 @@
-//! Members and cluster settings: the requests of clients.
+//! Client requests that read or change the membership and the cluster settings.
 //!
 //! The checks and their order are etcd's (`mayAddMember`, `mayRemoveMember`, `mayPromote`).
 
@@ -46,7 +46,7 @@ impl Member {
         self.engine.identity.member
     }
 
-    /// `None`: the kernel does not say.
+    /// The size and free space of the data directory's file system, or `None` if `statvfs` fails.
     pub fn disk(&self) -> Option<Disk> {
         let found = rustix::fs::statvfs(&self.engine.options.data_dir).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
@@ -58,8 +58,8 @@ impl Member {
         self.engine.look(|core| core.is_learner(core.me()))
     }
 
-    /// Is this member a learner that refuses clients, as etcd's do? Where the cluster chooses its voters, learners serve like
-    /// all other members.
+    /// Returns whether this member is a learner that rejects client requests, as etcd's learners do. With autopilot,
+    /// learners serve clients like any other member.
     pub fn only_listens(&self) -> bool {
         self.is_learner() && self.engine.look(|core| core.member_table.cluster.voters_max == 0)
     }
@@ -107,13 +107,13 @@ impl Member {
         })
     }
 
-    /// Changes settings for all members at once. `None` leaves a setting as it is. Returns the new settings.
+    /// Changes cluster-wide settings, and returns the new settings. Fields that are `None` stay unchanged.
     ///
-    /// Errors: `BadTimeouts`, `OutOfRange`, `Founded`, before anything is proposed; `NotCapable` if a member's build does not
-    /// support the setting.
+    /// Fails with `BadTimeouts`, `OutOfRange` or `Founded` before anything is proposed. Fails with `NotCapable` if a
+    /// member's version does not support the setting.
     pub async fn change_cluster_settings(&self, change: ClusterSettingsChange) -> Result<ClusterRow, Error> {
         if change.heartbeat_ms.or(change.election_ms).is_some() {
-            // The leader of a new cluster proposes its own timeouts. They must not come after these and undo them.
+            // The leader of a new cluster proposes its own timeouts. Wait for that, or it could overwrite this change.
             let has_timeouts = self.engine.until(|core| core.member_table.cluster.timeouts_ms().is_some());
             within(self.engine.request_timeout(), has_timeouts).await;
         }
@@ -134,8 +134,8 @@ impl Member {
         Ok(ClusterRow { heartbeat_ms, election_ms, ..self.settings_here() })
     }
 
-    /// Why each member has its role, from the leader, in the order of their ids. Empty: the operators choose the voters.
-    /// Without a leader, the result is what this board sees itself.
+    /// Asks the leader why each member has its role. The result is sorted by id, and is empty if autopilot is off.
+    /// Without a leader, returns this board's local view.
     pub async fn roles(&self) -> Result<Vec<MemberRole>, Error> {
         if !self.has_leader() {
             return Ok(self.roles_here());
@@ -161,7 +161,8 @@ impl Member {
         Ok(self.members_here())
     }
 
-    /// At first the store does not have this member's row yet, so its name and URLs come from its options.
+    /// The members according to the local table. Until this member has published its row, its own name and URLs come
+    /// from its options.
     pub(in crate::member) fn members_here(&self) -> Vec<MemberInfo> {
         let (mut infos, client_urls) = self
             .engine
@@ -185,9 +186,9 @@ impl Member {
     ) -> Result<(MemberInfo, Vec<MemberInfo>), Error> {
         self.check_addition(is_learner)?;
         self.read_barrier().await?;
-        // A board that has just joined may have learned only now that it is a learner. It could forward the change, but not
-        // report the result if the leader is the only voter (see `add`): a learner's own log does not prove that an entry is
-        // committed.
+        // A board that has just joined may only now have found out that it is a learner. It could forward the change,
+        // but it could not report the result if the leader is the only voter (see `add`). A learner's own log does not
+        // prove that an entry is committed.
         if self.is_learner() {
             return Err(Error::IsLearner);
         }
@@ -218,12 +219,12 @@ impl Member {
         }
     }
 
-    /// The current time, if all members can read rows that have it; else 0.
+    /// The current Unix time, or 0 if some members cannot read rows that contain a time.
     pub(in crate::member) fn since_s(&self) -> u64 {
         if self.cluster_level() >= autopilot::LEVEL { autopilot::now_s() } else { 0 }
     }
 
-    /// The note that goes with an entry that changes a role.
+    /// The metadata to attach to a log entry that changes a member's role.
     fn role_change(&self) -> Bytes {
         match self.since_s() {
             0 => Bytes::default(),
@@ -231,14 +232,14 @@ impl Member {
         }
     }
 
-    /// Waits until the founder's settings apply: no other board joins before that.
+    /// Waits until the founder's settings are applied. No other board may join before that.
     pub(in crate::member) async fn settled(&self) -> Result<(), Error> {
         let settled = self.engine.until(|core| core.founding().is_none());
         within(self.engine.request_timeout(), settled).await.ok_or(Error::NotReady)
     }
 
-    /// The second voter has to agree to its own addition, and it can only do so once it has been told of it. So the first voter
-    /// answers when its own log has the entry, as etcd does.
+    /// Adds a member. The addition of a second voter needs that voter's acknowledgement, but the voter can start only
+    /// after this request returns. So, as in etcd, the first voter responds as soon as its own log has the entry.
     async fn add(&self, id: NodeId, change: MembershipChange, info: Bytes) -> Result<(), Error> {
         self.settled().await?;
         let me = self.engine.identity.member;
@@ -255,7 +256,7 @@ impl Member {
         future::or(added, returning(kept, Ok(()))).await
     }
 
-    /// The id is random. etcd makes it from the clock, but the clocks of boards may say 1970.
+    /// Generates a random member id. etcd derives the id from the clock, but a board's clock may say 1970.
     pub(in crate::member) fn new_id(&self, peer_urls: &[String]) -> NodeId {
         let drawn = fastrand::u64(..).to_be_bytes();
         NodeId(id_of(peer_urls.iter().map(String::as_bytes).chain([&drawn[..]])))
@@ -268,7 +269,7 @@ impl Member {
         Ok(self.members_here())
     }
 
-    /// Was this id a member, and is none any more?
+    /// Returns whether this id belongs to a removed member.
     pub fn was_removed(&self, id: NodeId) -> bool {
         self.engine.look(|core| core.membership().removed.contains(&id))
     }
@@ -314,7 +315,7 @@ impl Member {
         if self.engine.is_healthy() { Ok(()) } else { Err(Error::UnhealthyCluster) }
     }
 
-    /// The same check for a promotion, with the promoted member counted among those that have started.
+    /// Like `check_addition`, but for a promotion. The promoted member counts as started.
     fn check_promotion(&self, id: NodeId) -> Result<(), Error> {
         let is_learner = self.engine.look(|core| core.is_learner(id));
         let (served, voters) = self.served(None);
@@ -325,7 +326,7 @@ impl Member {
         }
     }
 
-    /// The same check for a removal: the remaining members must still have a majority.
+    /// The `--strict-reconfig-check` for a removal: the remaining voters must still have a quorum.
     fn check_removal(&self, id: NodeId) -> Result<(), Error> {
         let engine = &self.engine;
         let is_voter = engine.look(|core| core.is_voter(id));
@@ -346,7 +347,7 @@ impl Member {
         if stay < majority_of(rest) { Err(Error::UnhealthyCluster) } else { Ok(()) }
     }
 
-    /// How many voters have ever served, and how many there are; `without`: a member that is not counted.
+    /// Returns the number of voters that have ever served, and the total number of voters. Both exclude `without`.
     fn served(&self, without: Option<NodeId>) -> (usize, usize) {
         self.engine.look(|core| {
             let voters = core.membership().voters.iter();
@@ -357,8 +358,8 @@ impl Member {
         })
     }
 
-    /// Changes the members. Raft takes one change at a time, and none before the leader has committed an entry in its term:
-    /// both pass soon, so the change is tried again.
+    /// Proposes a membership change, and retries while Raft is busy. Raft accepts one change at a time, and none until
+    /// the leader has committed an entry in its term. Both conditions clear quickly.
     pub(in crate::member) async fn change_members(
         &self,
         change: MembershipChange,

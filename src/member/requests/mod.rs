@@ -1,4 +1,4 @@
-//! What clients and other members can ask of a running member.
+//! The requests that clients and other members can make to a running member, mostly as methods on `Member`.
 
 pub(super) mod console;
 pub(super) mod follow;

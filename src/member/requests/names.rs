@@ -18,7 +18,7 @@ impl Member {
         others.map(|member| member.name).filter(|name| !name.is_empty()).collect()
     }
 
-    /// All members by their ids, with their names. Empty: a member has not published its name yet.
+    /// The name of each member, by id. A name is empty if the member has not published it yet.
     pub fn named_members(&self) -> BTreeMap<NodeId, String> {
         self.engine.look(|core| names(core).map(|(id, name)| (id, name.to_owned())).collect())
     }

@@ -1,4 +1,4 @@
-//! Changes of Solder's own keys, which clients do not see: several in one transaction.
+//! Helpers for changing Solder's internal keys, which are hidden from clients, in a single transaction.
 
 use crate::{
     member::engine::handle::Member,
@@ -11,7 +11,7 @@ use crate::{
 use super::hidden_keys::txn_of;
 
 impl Member {
-    /// True: the comparisons held.
+    /// Applies `success` if all comparisons hold, and returns whether they did.
     pub(in crate::member) async fn change(
         &self,
         compare: Vec<Compare>,

@@ -1,4 +1,4 @@
-//! How far behind each member is, and which member feeds it.
+//! Replication progress: how far behind each member is, and which member sends it entries.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{
 };
 
 impl Member {
-    /// The member that sends this one its entries. `None`: it leads, or has no leader.
+    /// The member that sends entries to this member. `None` if this member is the leader or has no leader.
     pub fn source(&self) -> Option<NodeId> {
         self.engine.look(|core| core.replica.node().source())
     }
@@ -20,7 +20,8 @@ impl Member {
         self.with_ages(self.engine.look(|core| core.replica.node().positions()))
     }
 
-    /// The same from the leader. Empty if there is none, it does not answer, or its build is older.
+    /// Like `positions_here`, but asks the leader. Empty if there is no leader, or if the leader does not respond or
+    /// runs an older version.
     pub async fn positions(&self) -> Vec<(Position, Duration)> {
         let other =
             self.engine.look(|core| core.leader().filter(|leader| core.replica.node().knows_relay(*leader)));

@@ -1,10 +1,10 @@
-//! Reading ranges and hashes, slice by slice.
+//! Reads key ranges and hashes from the store in bounded slices.
 //!
-//! The first slice comes with the answer to the range request itself. The revision is pinned only if more slices follow; the
-//! pin belongs to the reader.
+//! The initial query returns the first slice. If more slices follow, the reader pins the revision.
 //!
-//! A slice of more than a few KiB needs a share of the memory for answers. One with a large value is read again once there is a
-//! share for it: so the values for which there is none yet are never in memory.
+//! A slice of more than a few KiB needs a share (a reservation) of the memory budget for responses. A slice with a
+//! large value is discarded and read again once the share is granted, so large values never sit in memory while they
+//! wait.
 
 use std::{
     rc::Rc,
@@ -26,19 +26,19 @@ use crate::member::{
 /// The size of a slice: small enough that applying never waits long for it, and that a thousand of them fit in memory.
 const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
-/// A slice up to this size needs no share: usual answers never wait for large ones.
+/// A slice up to this size needs no share, so typical responses never wait behind large ones.
 const FREE_BYTES: u64 = 8 << 10;
 
-/// What an answer needs besides a slice: a piece of it as JSON.
+/// The memory that a response needs in addition to its slice, for one chunk of JSON output.
 const PIECE_BYTES: u64 = 128 << 10;
 
-/// A slice above this size has a value that is too large to be held while there is no share for it.
+/// A slice above this size contains a value that is too large to hold in memory without a share.
 const HELD_BYTES: u64 = 2 * SLICE.bytes;
 
 /// Only this many reads at a time may return a slice before they have a share for it.
 const EAGER_READS_MAX: usize = 16;
 
-/// The longest wait for a share: no proxy or client waits longer for an answer.
+/// The timeout for getting a share. No proxy or client waits longer for a response.
 const SHARE_PATIENCE: Duration = Duration::from_secs(60);
 
 /// A range that is being read, in slices of at most 64 KiB.
@@ -49,11 +49,11 @@ pub struct RangeReader {
     range: RangeAt,
     revision: Revision,
     first: Option<RangeSlice>,
-    /// `None`: everything is read, an answer was not awaited, or there was an error.
+    /// `None` after the last slice, after an error, or if a `next` future was dropped.
     rest: Option<Rest>,
-    /// After the last of several slices: the same can be read again as long as the reader exists.
+    /// Keeps the pin after the last of several slices, so that the range can be read again while the reader exists.
     _read: Option<Rest>,
-    /// For the last slice, if it is large.
+    /// The memory share for the most recent slice, if that slice is large.
     share: Option<Share>,
 }
 
@@ -66,7 +66,7 @@ struct Rest {
 /// The result of reading a slice.
 struct Sliced<T> {
     bytes: u64,
-    /// `None`: it is too large to be held before there is a share for it. Then it is read again.
+    /// `None` if the slice is too large to hold without a share. It must then be read again.
     read: Option<T>,
 }
 
@@ -97,7 +97,7 @@ impl RangeReader {
         let first = begin(allowed_without_share(engine));
         let begun = if serializable { engine.query(first).await } else { engine.query_newest(first).await };
         name_if_slow(engine, asked_at, &request.range);
-        // The store has what the first read had to wait for.
+        // A second read needs no barrier, because the first read has already waited for the store to catch up.
         RangeReader::new(engine, begun?, async || engine.query(begin(u64::MAX)).await).await
     }
 
@@ -121,28 +121,29 @@ impl RangeReader {
         self.revision
     }
 
-    /// What is read.
+    /// The range and revision being read.
     #[cfg(feature = "grpc")]
     pub(crate) fn range(&self) -> &RangeAt {
         &self.range
     }
 
-    /// The memory of the last slice, for an answer that still has a part of it when the reader is dropped.
+    /// Takes the most recent slice's memory share, for a response that still holds part of the slice after the reader
+    /// is dropped.
     pub(crate) fn take_share(&mut self) -> Option<Share> {
         self.share.take()
     }
 
-    /// The next slice, until one has an `end`. The slice before must be dropped, and its share.
+    /// Returns the next slice. The last slice has an `end`. Drop the previous slice and its share before calling this.
     ///
-    /// Errors: `Timeout` if the reader was idle for so long that its pin has expired; `TooManyRequests` if other large answers take
-    /// the memory for too long. After an error, after the end, or after a call whose future was dropped, there is nothing more to
-    /// read.
+    /// Fails with `Timeout` if the reader was idle for so long that its pin expired. Fails with `TooManyRequests` if
+    /// other large responses hold the memory for too long. The reader is unusable after an error, after the last slice,
+    /// or after a call whose future was dropped.
     pub async fn next(&mut self) -> Result<RangeSlice, Error> {
         if let Some(slice) = self.first.take() {
             return Ok(slice);
         }
         self.share = None;
-        // An error, so that the caller does not take a part for the whole.
+        // Return an error, so that the caller cannot mistake a partial result for a complete one.
         let rest = self.rest.take().ok_or(Error::Timeout)?;
         let go_on = |rest, allowed| self.engine.query(move |store_thread| go_on(store_thread, rest, allowed));
         let (mut sliced, mut rest) = go_on(rest, allowed_without_share(&self.engine)).await?;
@@ -171,13 +172,14 @@ impl RangeReader {
     }
 }
 
-/// Reading a slice right away saves a second read, but hundreds of them would wait for their shares in memory.
+/// The largest slice that a read may return before it has a share. Returning the slice immediately saves a second read,
+/// but under load hundreds of slices would sit in memory while they wait for their shares.
 fn allowed_without_share(engine: &Engine) -> u64 {
     let is_busy = engine.queries.used() >= EAGER_READS_MAX || engine.answers.is_wanted();
     if is_busy { FREE_BYTES } else { HELD_BYTES }
 }
 
-/// Waits for the memory of an answer with this many bytes. `None`: it needs too little to be counted.
+/// Reserves memory for a response of this size. Returns `None` if the response is too small to count.
 async fn share_for(engine: &Engine, bytes: u64) -> Result<Option<Share>, Error> {
     if bytes <= FREE_BYTES {
         return Ok(None);
@@ -185,7 +187,7 @@ async fn share_for(engine: &Engine, bytes: u64) -> Result<Option<Share>, Error> 
     share_of(&engine.answers, bytes + PIECE_BYTES).await.map(Some)
 }
 
-/// Waits for a share of a budget, but not for ever.
+/// Waits for a share of a budget, for at most `SHARE_PATIENCE`.
 pub(super) async fn share_of(budget: &Rc<Budget>, bytes: u64) -> Result<Share, Error> {
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     within(SHARE_PATIENCE, budget.share(bytes)).await.ok_or(Error::TooManyRequests)
@@ -231,8 +233,8 @@ fn go_on(
     Ok((Sliced { bytes, read: Some(slice) }, rest))
 }
 
-/// For a place within a revision, the reader sees the state before some of its changes, so the values that they replaced must
-/// stay.
+/// The revision to pin for a read at `at`. A read in the middle of a revision sees values that later changes in that
+/// revision replace, so the previous revision must stay readable.
 fn pinned_for(at: KeyRev) -> Revision {
     if at == KeyRev::end_of(at.main) { at.main } else { Revision(at.main.0 - 1) }
 }
@@ -260,8 +262,8 @@ impl Member {
         RangeReader::new(&self.engine, begun, async || self.engine.query(begin(u64::MAX)).await).await
     }
 
-    /// Reads the record at exactly this place, to which an outcome refers, with its memory if it is large. Call it while the `Applied`
-    /// exists.
+    /// Reads the record at exactly `at`, which an outcome refers to. A large record is returned with its memory share.
+    /// Call it while the `Applied` exists.
     pub async fn record(&self, at: KeyRev) -> Result<(RevRecord, Option<Share>), Error> {
         let read = |allowed: u64| {
             self.engine.query(move |store_thread| {
@@ -279,7 +281,8 @@ impl Member {
         sliced.read.flatten().map(|found| (found, share)).ok_or(Error::Timeout)
     }
 
-    /// The hash of all keys at a revision; 0: the newest. The revision is pinned and read in slices.
+    /// The hash of all keys at `revision`, or at the current revision if it is 0. The revision is pinned and read in
+    /// slices.
     pub async fn hash_kv(&self, revision: Revision) -> Result<HashAt, Error> {
         let begin = self.engine.query_newest(move |store_thread| {
             let cursor = store_thread.store().hash_at(revision)?;

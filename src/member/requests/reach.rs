@@ -1,12 +1,12 @@
-//! Which members run and can be reached, as far as the leader and this member know.
+//! Reports which members are offline or unreachable, as seen by the leader and by this member.
 
 use crate::{autopilot::Contact, member::engine::handle::Member, peer::PeerReach, types::NodeId};
 
 use super::settings::MemberRole;
 
 impl Member {
-    /// Members that do not run or cannot be reached: those that the leader names in `roles`, and those that this member sees
-    /// itself if it leads or if the leader names none.
+    /// The members that are offline or unreachable. Includes those that the leader reports in `roles`. If this member
+    /// is the leader or `roles` is empty, also includes those that this member cannot reach.
     pub fn unreached(&self, roles: &[MemberRole]) -> Vec<NodeId> {
         let me = self.id();
         let connected: Vec<NodeId> = self.engine.look(|core| {
@@ -28,13 +28,14 @@ impl Member {
         lost
     }
 
-    /// Members of which nothing is known for a moment, because the leader was just elected.
+    /// The members whose state is not known yet, because the leader was just elected.
     pub fn awaited(&self, roles: &[MemberRole]) -> Vec<NodeId> {
         let told = roles.iter().filter(|role| role.contact == Contact::Awaited).map(|role| role.id);
         told.chain(self.unsure()).collect()
     }
 
-    /// Voters are connected all the time. With the learners a leader begins to connect when it is elected.
+    /// The learners that a newly elected leader has not tried to connect to yet. Voters are always connected, but a
+    /// leader connects to learners only after its election.
     fn unsure(&self) -> Vec<NodeId> {
         if !self.engine.look(|core| core.leads_newly()) {
             return Vec::new();

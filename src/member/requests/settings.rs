@@ -1,4 +1,4 @@
-//! The cluster's settings, and their limits.
+//! Validates changes to the cluster settings.
 
 use crate::{
     autopilot::Contact,
@@ -7,7 +7,7 @@ use crate::{
 
 use crate::member::engine::core::autopilot::REPLACE_AFTER_S;
 
-/// `None`: unchanged.
+/// A change to the cluster settings. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSettingsChange {
     pub heartbeat_ms: Option<u32>,
@@ -15,7 +15,7 @@ pub struct ClusterSettingsChange {
     pub voters_max: Option<u32>,
     pub replace_after_s: Option<u32>,
     pub learners_max: Option<u32>,
-    /// The number of boards with which a cluster that is being founded counts as founded.
+    /// The number of boards that a forming cluster waits for.
     pub size: Option<u32>,
 }
 

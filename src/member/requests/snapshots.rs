@@ -1,4 +1,4 @@
-//! Snapshots and defragmentation, as clients request them.
+//! Client requests for snapshots and defragmentation.
 
 use std::rc::Rc;
 
@@ -18,7 +18,8 @@ use crate::member::{
 const PIECE_BYTES: usize = 32 << 10;
 
 impl Member {
-    /// Returns unused disk space. Answers when it is done; writes continue meanwhile. The error is a sentence for the operator.
+    /// Releases unused disk space, and returns when that is done. Writes continue in the meantime. The error is a
+    /// message for the operator.
     pub async fn defragment(&self) -> Result<(), String> {
         if self.engine.is_stopping() {
             return Err(Error::NoLeader.to_string());
@@ -28,14 +29,15 @@ impl Member {
         reply.get().await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
-    /// Was `proof` made with this cluster's CA key (`CaCopy::proof`)? `None`: this member does not have it.
+    /// Checks whether `proof` was made with this cluster's CA key (`CaCopy::proof`). Returns `None` if this member does
+    /// not have the key.
     pub fn is_of_ca(&self, proof: &[u8]) -> Option<bool> {
         let cluster = self.engine.identity.cluster;
         self.engine.trust.borrow().as_ref().and_then(|tls| tls.is_of_ca(cluster, proof))
     }
 
-    /// The store in pieces, as of now. Include keys that are hidden from clients only after `is_of_ca` has returned
-    /// true.
+    /// Starts a snapshot of the current store, to be read in chunks. Include keys that are hidden from clients only
+    /// after `is_of_ca` has returned true.
     pub async fn snapshot(&self, content: Content) -> Result<SnapshotReader, Error> {
         let begin = self.engine.query(move |store_thread| {
             let cursor = SnapshotCursor::begin_with(store_thread.store(), content)?;
@@ -51,7 +53,7 @@ impl Member {
 /// A snapshot that is being read.
 pub struct SnapshotReader {
     engine: Rc<Engine>,
-    /// `None`: an answer was not awaited, or there was an error.
+    /// `None` after an error, or if a `next` future was dropped.
     rest: Option<Rest>,
     remaining_bytes: u64,
 }
@@ -67,10 +69,10 @@ impl SnapshotReader {
         self.remaining_bytes
     }
 
-    /// The next piece of at most 32 KiB; `None`: the snapshot is complete.
+    /// Returns the next chunk of at most 32 KiB, or `None` once the snapshot is complete.
     ///
-    /// Errors: `Timeout` if the reader was idle for so long that its pin has expired. After an error, or after a call whose
-    /// future was dropped, there is nothing more to read.
+    /// Fails with `Timeout` if the reader was idle for so long that its pin expired. The reader is unusable after an
+    /// error, or after a call whose future was dropped.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
         loop {
             let mut rest = self.rest.take().ok_or(Error::Timeout)?;
@@ -82,7 +84,7 @@ impl SnapshotReader {
             let (piece, rest) = read.await?;
             self.remaining_bytes = rest.cursor.remaining_bytes();
             self.rest = Some(rest);
-            // Where much is compacted a slice may be empty although more follows.
+            // In heavily compacted history, a chunk can be empty although more data follows.
             if piece.as_ref().is_none_or(|piece| !piece.is_empty()) {
                 return Ok(piece);
             }

@@ -1,5 +1,5 @@
-//! Users and roles: changes go through the log, and each member knows the result. Logins, by which clients show that they are a
-//! user.
+//! Users, roles and logins. Changes to users and roles go through the Raft log, so every member has a copy. A client
+//! authenticates as a user with a login token.
 
 use std::{
     cell::Cell,
@@ -17,7 +17,7 @@ use crate::member::engine::{
     logins::{Login, make_token, maker},
 };
 
-/// A board that has just started needs a moment before the cluster has a level, and with it users.
+/// How long to wait for the feature level that supports users. A newly started cluster needs a moment to set its level.
 const LEVEL_WITHIN: Duration = Duration::from_secs(3);
 
 impl Member {
@@ -26,7 +26,7 @@ impl Member {
         self.engine.look(|core| core.member_table.users.clone())
     }
 
-    /// The same, with every change that was acknowledged before this call.
+    /// Like `users`, but linearizable: includes every change that was acknowledged before this call.
     pub async fn newest_users(&self) -> Result<Rc<AuthState>, Error> {
         self.read_barrier().await?;
         Ok(self.users())
@@ -38,12 +38,12 @@ impl Member {
         self.propose_for_client(&command).await.map(drop)
     }
 
-    /// A handle for the requests of one client, whose writes are refused until `allow` was called.
+    /// A handle for one client's requests. Its writes are rejected until `allow` is called.
     pub fn for_client(&self) -> Member {
         Member { engine: self.engine.clone(), allowed_at: Cell::new(Some(0)) }
     }
 
-    /// From now on this handle's writes are allowed, as long as the auth revision stays the same. `None`: whatever it becomes.
+    /// Allows this handle's writes while the auth revision equals `auth_revision`. `None` allows them at any revision.
     pub fn allow(&self, auth_revision: Option<u64>) {
         self.allowed_at.set(auth_revision);
     }
@@ -53,15 +53,16 @@ impl Member {
         self.until_accesses(|core| !holds(&core.member_table.users)).await;
     }
 
-    /// Makes a token for a user whose password was right. It ends when it was not used for `ttl`.
+    /// Issues a token for a user whose password has been verified. The token expires after `ttl` without use.
     pub fn log_in(&self, login: Login, ttl: Duration) -> String {
         let token = make_token(self.id());
         self.engine.logins.borrow_mut().add(token.clone(), login, ttl, Instant::now());
         token
     }
 
-    /// The login of a token. Another member's token is asked about once, and from then on known here for `ttl` after each use.
-    /// `None`: it is no token, has expired, or its member cannot be reached.
+    /// Looks up the login for a token. A token from another member is verified with that member once, and then cached
+    /// until it is unused for `ttl`. Returns `None` if the token is invalid or expired, or if its issuer is
+    /// unreachable.
     pub async fn login(&self, token: &str, ttl: Duration) -> Option<Login> {
         if let Some(login) = self.login_here(token) {
             return Some(login);
@@ -90,7 +91,7 @@ impl Member {
         self.engine.logins.borrow_mut().used(token, Instant::now())
     }
 
-    /// The answer to another member that was shown this member's token.
+    /// The response to another member that wants to verify a token issued by this member.
     pub(super) fn reply_of_login(&self, token: &str) -> Reply {
         Reply::Login(self.login_here(token).map(|login| (login.user, login.at)))
     }

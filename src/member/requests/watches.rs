@@ -1,4 +1,4 @@
-//! Clients' watches: the hub, and the tasks that wait for its messages.
+//! `WatchStream`: the interface through which a client's task creates watches and receives messages from the watch hub.
 
 use std::{future::poll_fn, rc::Rc, task::Poll};
 
@@ -19,7 +19,7 @@ use crate::{member::threads::watch_feed::read_owed, store::RevRecord, types::Key
 
 pub use crate::watch::{WatchId, WatchRequest};
 
-/// A message whose events have less than this needs no share of the memory for events.
+/// A message with fewer event bytes than this needs no share of the memory budget for events.
 const FREE_BYTES: u64 = 16 << 10;
 
 impl Member {
@@ -30,15 +30,16 @@ impl Member {
     }
 }
 
-/// Dropping it ends its watches.
+/// The watches of one connection. Dropping the stream cancels them.
 pub struct WatchStream {
     engine: Rc<Engine>,
     stream: StreamId,
 }
 
 impl WatchStream {
-    /// The id must be free on this stream: not in use, and its end already taken. `start` 0: from the next revision on. Errors:
-    /// `PrivateKeys` if all keys of the range are hidden from clients.
+    /// Creates a watch. `id` must be unused on this stream, and the final message of any earlier watch with that id
+    /// must have been taken. A `start` of 0 means the next revision. Fails with `PrivateKeys` if the whole range is
+    /// hidden from clients.
     pub fn create(&mut self, id: WatchId, request: WatchRequest) -> Result<(), Error> {
         request.range.seen()?;
         let has_timer = request.progress_notify.is_some();
@@ -49,19 +50,19 @@ impl WatchStream {
         Ok(())
     }
 
-    /// True: there was such a watch.
+    /// Cancels a watch. Returns whether it existed.
     pub fn cancel(&mut self, id: WatchId) -> bool {
         self.act(|watches| watches.hub.cancel(self.stream, id))
     }
 
-    /// Requests a message without events that comes once all watches of the stream have got all events. It has the id `watch`,
-    /// which must not be in use on this stream.
+    /// Requests a progress notification, which arrives once all watches on the stream have received all events. The
+    /// notification has the id `watch`, which must not be in use on this stream.
     pub fn request_progress(&mut self, watch: WatchId) {
         self.engine.look(|core| core.watches.hub.request_progress(self.stream, watch));
     }
 
-    /// The revision up to which all watches have got all events, if that is the newest and no message waits. `None` while there
-    /// are messages to take: ask again after each.
+    /// Returns the current revision if all watches have received all events up to it. Returns `None` while messages are
+    /// waiting, so call it again after taking each message.
     pub fn synced(&self) -> Option<Revision> {
         self.engine.look(|core| core.watches.hub.synced(self.stream))
     }
@@ -84,8 +85,9 @@ impl WatchStream {
         self.act(|watches| watches.hub.take(self.stream))
     }
 
-    /// Waits until there is memory for the next message, in addition to that of `share`. To be called after `ready`, and again before
-    /// `take_with`, because the next message may be another one by then.
+    /// Returns true if `share` covers the next message. Otherwise waits for a large enough share and returns false.
+    /// Call it after `ready`, and repeat until it returns true before calling `take_with`, because the next message can
+    /// change during the wait.
     pub(crate) async fn has_memory(&self, share: &mut Option<Share>) -> bool {
         let (held, needed) = (share.as_ref().map_or(0, Share::bytes), self.needed_bytes());
         if needed <= held {
@@ -97,7 +99,7 @@ impl WatchStream {
         false
     }
 
-    /// Tells whether the next message is so large that it should wait while clients have much to read.
+    /// Returns whether the next message is large enough that it should wait while clients have a backlog to read.
     pub(crate) fn is_next_large(&self) -> bool {
         let events = self.engine.look(|core| core.watches.hub.peek(self.stream));
         events.iter().map(Event::weight_bytes).sum::<u64>() > FREE_BYTES / 8
@@ -136,7 +138,8 @@ impl WatchStream {
         Ok(bytes)
     }
 
-    /// Without the events that other watchers are being sent as well.
+    /// The memory to reserve for the next message. Excludes events that another watcher has already reserved memory
+    /// for.
     fn needed_bytes(&self) -> usize {
         let bytes = self.engine.look(|core| {
             let hub = &mut core.watches.hub;
@@ -149,7 +152,7 @@ impl WatchStream {
         if bytes < FREE_BYTES { 0 } else { usize::try_from(bytes).unwrap_or(usize::MAX) }
     }
 
-    /// The next message, if there is one now. Its events keep the share.
+    /// Like `take`, but attaches the memory share to the message's events.
     pub(crate) fn take_with(&mut self, share: &mut Option<Share>) -> Option<WatchMessage> {
         let message = self.take()?;
         if let (News::Events(events) | News::Part(events), Some(share)) = (&message.what, share.take()) {
@@ -169,7 +172,7 @@ impl WatchStream {
         }
     }
 
-    /// Does something after which there may be history to read.
+    /// Calls `act`, and wakes the engine if the hub now needs to read history.
     fn act<T>(&self, act: impl FnOnce(&mut Watches) -> T) -> T {
         let (result, has_scan) =
             self.engine.look(|core| (act(&mut core.watches), core.watches.hub.has_scan()));
@@ -189,7 +192,7 @@ impl Drop for WatchStream {
     }
 }
 
-/// A task waits for the next message of this stream until this is dropped.
+/// A guard that marks the stream as no longer waiting for a message when it is dropped.
 struct Waits<'a>(&'a WatchStream);
 
 impl Drop for Waits<'_> {

@@ -1,15 +1,15 @@
-//! The board's name: `member.toml` keeps it, and whether it is the host's name.
+//! Determines the board's name at startup. `member.toml` stores the name, and whether it came from the host name.
 //!
 //! ```text
-//!   --name given                           that name, from the next start on
-//!   not given, and the host's name changed the new host name, if the board had the old one and has no devices
-//!   else                                   the name stays
+//!   --name given                   that name, from the next start on
+//!   no --name, host name changed   the new host name, if the board used the old one and has no devices
+//!   otherwise                      the name stays
 //! ```
 //!
-//! The name is a part of all keys of the board's devices, so only the operator changes the name of a board that has some. Those keys
-//! are moved once there is a majority; until then `former_name` remembers where they are.
+//! The name is part of every device key, so only the operator can rename a board that has devices. The keys are moved
+//! once there is a quorum. Until then, `former_name` records where they are.
 //!
-//! The cluster learns of a new name by `Publish`. Ids never change.
+//! The cluster learns of a new name through `Publish`. Ids never change.
 
 use crate::member::{
     board::{
@@ -50,14 +50,14 @@ pub(super) fn settle(
     })
 }
 
-/// Where the keys of the board's devices are, once it is called `name`. After two changes without a majority between them, they are
-/// still under the first name.
+/// The old name under which the board's device keys are stored after it is renamed to `name`. After two renames without
+/// a quorum in between, the keys are still under the first name.
 fn former(options: &Options, identity: &Identity, name: &str) -> Option<String> {
     let before = identity.former_name.as_ref().unwrap_or(&identity.name);
     Some(before.clone()).filter(|before| options.has_devices && before != name)
 }
 
-/// The host's new name, if the board does not follow it.
+/// The new host name, if the board keeps its old name because it has devices.
 fn kept_from<'a>(options: &'a Options, identity: &Identity) -> Option<&'a String> {
     let is_other = |now: &&String| identity.host_name.as_ref().is_some_and(|before| before != *now);
     options.host_name.as_ref().filter(is_other).filter(|_| options.has_devices)
@@ -76,7 +76,7 @@ fn renamed(
         return is_news.then(|| (options.name.clone(), None));
     }
     let now = options.host_name.as_ref()?;
-    // Where boards join by a URL, digits are appended to a name that another board has.
+    // As when joining by URL, digits are appended if another board already has the name.
     let other = format!("{now}-{}", options.hardware.digits());
     match &identity.host_name {
         Some(before) if before == now || options.has_devices => None,
@@ -84,7 +84,7 @@ fn renamed(
             let name = if is_taken(now) { other } else { now.clone() };
             Some((name, Some(now.clone())))
         }
-        // Directories of older builds do not have this field.
+        // Data directories from older versions do not have this field.
         None => {
             let goes_by_host = [now, &other].contains(&&identity.name);
             goes_by_host.then(|| (identity.name.clone(), Some(now.clone())))

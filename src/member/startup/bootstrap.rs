@@ -1,8 +1,8 @@
-//! What a board without data may do, given another board's list of members: found a cluster with it, or join as one of its
-//! members. The rules and messages are etcd's, with one more: a member that has served does not come back under its old id
-//! without its data.
+//! Checks another board's member list to decide whether a board without data may found a cluster with it, or join its
+//! cluster. The rules and messages are etcd's, plus one more rule: a member that has served must not return under its
+//! old id without its data.
 //!
-//! Not here: the requests to other boards.
+//! The caller fetches the member lists from the other boards.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,9 @@ use crate::member::board::options::{Members, Options, Start};
 
 use super::open::founder;
 
-/// May this board begin as one of the boards that found a cluster together, given the list of another one of them?
+/// Checks that this board may start as a founding member, given another founding board's member list.
 ///
-/// Errors: one line that says what to do.
+/// The error is one line that says what to do.
 pub fn check_founding(options: &Options, told: &MemberList) -> Result<(), String> {
     let me = founder(options);
     if told.members.is_empty() {
@@ -52,10 +52,10 @@ pub fn check_founding(options: &Options, told: &MemberList) -> Result<(), String
     }
 }
 
-/// The member as which this board joins, given the list of a member of that cluster. `members`: those of --initial-cluster.
-/// `None`: that member has no list yet.
+/// Finds this board's entry in an existing cluster's member list. `members` comes from `--initial-cluster`. Returns
+/// `None` if the responding member has no list yet.
 ///
-/// Errors: one line that says what to do.
+/// The error is one line that says what to do.
 pub fn join(options: &Options, members: &Members, told: &MemberList) -> Result<Option<Start>, String> {
     if told.members.is_empty() {
         return Ok(None);
@@ -91,7 +91,7 @@ pub fn join(options: &Options, members: &Members, told: &MemberList) -> Result<O
     Ok(Some(Start::Join { cluster: told.cluster, member: *me }))
 }
 
-/// Hazard: without its data this board could vote again in a term in which it has voted.
+/// The error for a member that has lost its data. If it rejoined under its old id, it could vote twice in one term.
 fn already(id: NodeId, name: &str) -> String {
     format!(
         "member {name} ({id}) has already been bootstrapped, and its data is not here: what it voted for is lost with it, so it must \
@@ -107,7 +107,7 @@ fn row(entry: &ListedMember) -> Result<MemberRow, String> {
     })
 }
 
-/// The same set for the same URLs, in whatever order and form they are written.
+/// Normalizes URLs, so that they can be compared regardless of order and spelling.
 pub(super) fn plain(urls: &[String]) -> BTreeSet<String> {
     let one = |url: &String| PeerUrl::parse(url).map_or_else(|_| url.clone(), |url| url.to_string());
     urls.iter().map(one).collect()
@@ -128,7 +128,7 @@ mod tests {
         Options { name: name.to_owned(), peer_urls, start, ..Options::new("") }
     }
 
-    /// Those with capital letters have served.
+    /// Builds a member list. Members with uppercase names have served.
     fn told(cluster: ClusterId, names: &[(u64, &str)]) -> MemberList {
         let entry = |(id, name): &(u64, &str)| {
             let peer_urls = vec![format!("http://{}:2380/", name.to_lowercase())];

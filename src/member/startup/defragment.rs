@@ -6,10 +6,11 @@ use crate::store::{self, Defragmented, Lmdb, LmdbOptions, Store};
 
 use crate::member::board::{data_dir::claim, open_error::OpenError};
 
-/// Log entries that are not in the database yet stay in the log: the next start applies them.
+/// Defragments the database. WAL entries that are not in the database yet stay in the WAL, and are applied at the next
+/// start.
 ///
-/// Errors: a server has the directory open; it has no store, or one that is catching up or damaged; the disk has not enough
-/// room for a copy of the data. Nothing is changed then.
+/// Fails without changing anything if a server has the directory open, if the store is missing, catching up or damaged,
+/// or if the disk has too little free space for a copy of the data.
 pub fn defragment(path: &Path) -> Result<Defragmented, OpenError> {
     if !path.join("member.toml").exists() || !path.join("db/data.mdb").exists() {
         return Err(OpenError::no_store(path, "there is no store here: is it a data directory?"));

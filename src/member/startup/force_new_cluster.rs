@@ -1,4 +1,5 @@
-//! `--force-new-cluster` and `solder recover`: makes a new cluster of this board alone from its data, after the quorum is lost for good.
+//! `--force-new-cluster` and `solder recover`: turns this board's data into a new single-member cluster after quorum is
+//! permanently lost.
 //!
 //! ```text
 //!   member.toml: becomes = NEW     the point of no return: every later start continues
@@ -10,7 +11,7 @@
 //!   member.toml: cluster_id = NEW
 //! ```
 //!
-//! Each step can be repeated. From then on members of the old cluster are refused like those of any other cluster.
+//! Each step is idempotent. Afterwards, members of the old cluster are rejected like those of any other cluster.
 
 use std::{fs, sync::Arc};
 
@@ -52,7 +53,7 @@ pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
     convert(options, &dir, Identity { becomes: Some(ClusterId(draw())), ..identity }, Some(tokens)).map(drop)
 }
 
-/// Starts the conversion if the option is set and the cluster has other members, or finishes one that was cut off.
+/// Starts the conversion if the option is set and the cluster has other members, or finishes an interrupted conversion.
 pub(super) fn refound(options: &Options, dir: &DataDir, identity: Identity) -> Result<Identity, OpenError> {
     // A setting that was left in the config file or the environment acts only once. Otherwise each restart would evict the other boards.
     let is_spent = options.is_force_persistent && identity.is_forced;
@@ -73,7 +74,7 @@ pub(super) fn refound(options: &Options, dir: &DataDir, identity: Identity) -> R
     }
 }
 
-/// `tokens`: the choice of `solder recover`.
+/// Performs the conversion. For `solder recover`, `tokens` names the access tokens to keep. Otherwise it is `None`.
 fn convert(
     options: &Options,
     dir: &DataDir,
@@ -117,7 +118,8 @@ fn convert(
     dir.keep(Identity { cluster, becomes: None, is_forced: options.is_force_persistent, ..identity })
 }
 
-/// Deletes the commands that no board has acknowledged, so that nothing switches on long after it was asked to. An "off" stays.
+/// Deletes device commands that no board has acknowledged, so that nothing switches on long after the request. "Off"
+/// commands are kept.
 fn drop_device_commands(store: &Store) -> Result<Vec<Command>, SnapshotError> {
     let rows = snapshot::read_prefix(store, DEVICES.as_bytes())?;
     let revision =
@@ -132,7 +134,7 @@ fn drop_device_commands(store: &Store) -> Result<Vec<Command>, SnapshotError> {
     Ok(rows.iter().filter(is_pending).map(delete).map(Command::DeleteRange).collect())
 }
 
-/// `None`: this member is alone already.
+/// Records the start of the conversion in `member.toml`. Returns `None` if this is already the only member.
 fn begin(options: &Options, dir: &DataDir, identity: Identity) -> Result<Option<Identity>, OpenError> {
     let (_, store) = open_store(options, dir)?;
     let entries = read_log(options, dir, &identity, &store)?;
@@ -153,8 +155,8 @@ fn begin(options: &Options, dir: &DataDir, identity: Identity) -> Result<Option<
     dir.keep(Identity { becomes: Some(ClusterId(draw())), ..identity }).map(Some)
 }
 
-/// Makes a new CA where the cluster uses keys and this board does not have the CA key: boards must be able to join even if all
-/// voters with the key are lost.
+/// Creates a new CA if the cluster uses keys and this board does not have the CA key. Boards must be able to join even
+/// if all voters with the key are lost. Returns whether the cluster uses keys.
 fn found_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError> {
     let member_table = MemberTable::new(&store.members()?);
     if member_table.row(me).is_none_or(|row| row.key.is_empty()) {
@@ -192,7 +194,7 @@ fn open_store(options: &Options, dir: &DataDir) -> Result<(Arc<Lmdb>, Store), Op
     Ok((backend, store))
 }
 
-/// The log's entries that the store does not have.
+/// The WAL entries that the store does not have yet.
 fn read_log(
     options: &Options,
     dir: &DataDir,

@@ -1,8 +1,8 @@
-//! What a cluster that is restored takes over from the one before: accesses, invitations, and the CA that makes them valid.
+//! What a restored cluster inherits from its predecessor: access tokens, invitations, and the CA that makes them valid.
 //!
 //! ```text
-//!   old data directory      accesses as they are now: what was revoked since the backup stays revoked
-//!   snapshot with its CA    accesses as they were then
+//!   from the old data directory    the current tokens: a token revoked since the backup stays revoked
+//!   from a snapshot with its CA    the tokens at the time of the snapshot
 //! ```
 
 use std::path::Path;
@@ -21,26 +21,26 @@ use crate::{
     },
 };
 
-/// Below it are the invitations.
+/// The key prefix of invitations.
 const JOIN: &str = "/_solder/join/";
 
-/// Accesses and invitations of one cluster.
+/// The access tokens and invitations of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Inherited {
     keys: OwnKeys,
 }
 
-/// The cluster whose data a directory has.
+/// The cluster whose data is in an existing data directory.
 pub struct Predecessor {
     pub cluster: ClusterId,
-    /// The one that it was restored from, with its CA.
+    /// The cluster that it was restored from, together with that cluster's CA.
     follows: ClusterId,
     pub inherited: Inherited,
-    /// Its users and roles, as they are stored. Empty: there are none.
+    /// Its users and roles in encoded form. Empty if there are none.
     pub users: Bytes,
 }
 
-/// The names of the users in the rows about members, which a snapshot has.
+/// The user names stored in a snapshot's member table.
 pub fn users_of(members: &[(NodeId, Bytes)]) -> Vec<String> {
     let row = members.iter().find(|(id, _)| *id == USERS);
     row.map_or_else(Vec::new, |(_, row)| user_names(row))
@@ -62,8 +62,9 @@ impl Inherited {
         Inherited::of(OwnKeys::of(rows.collect(), looked.leases.clone()), ours)
     }
 
-    /// Keys that name another cluster than `ours` came with its data and are worth nothing. Nor is it of use which boards have joined
-    /// by an invitation: they join anew.
+    /// Keeps only the tokens and invitations issued by the clusters in `ours`. Those of other clusters were copied
+    /// along with their data and are invalid. The records of which boards used an invitation are dropped too, because
+    /// the boards must join again.
     fn of<const N: usize>(mut keys: OwnKeys, ours: [ClusterId; N]) -> Inherited {
         let ours = ours.map(|cluster| cluster.to_string());
         keys.rows.retain(|row| {
@@ -73,7 +74,7 @@ impl Inherited {
         Inherited { keys }
     }
 
-    /// The names of the accesses that operators have made.
+    /// The names of the access tokens that operators have created.
     pub fn accesses(&self) -> Vec<String> {
         let names = self.keys.rows.iter().filter_map(|row| access(row));
         names.filter(|name| !name.starts_with(BOARD)).map(str::to_owned).collect()
@@ -84,7 +85,7 @@ impl Inherited {
         self.keys.rows.iter().filter_map(|row| name_below(JOIN, row)).map(str::to_owned).collect()
     }
 
-    /// Gives up all other accesses, those of the old cluster's boards included.
+    /// Keeps only the named access tokens. All others are dropped, including those of the old cluster's boards.
     pub fn keep_accesses(&mut self, names: &[String]) {
         let is_kept =
             |name: &str| names.iter().any(|kept| kept == name.strip_prefix(BROWSER).unwrap_or(name));
@@ -93,7 +94,7 @@ impl Inherited {
         self.keys = OwnKeys::of(rows, std::mem::take(&mut self.keys.leases));
     }
 
-    /// For the store of `cluster`.
+    /// The keys, rewritten to belong to `cluster`.
     pub(super) fn given_to(&self, cluster: ClusterId) -> OwnKeys {
         let mut keys = self.keys.clone();
         for row in &mut keys.rows {
@@ -129,7 +130,7 @@ pub(super) fn carry_over_tokens(
 }
 
 impl Predecessor {
-    /// Reads a data directory whose member does not run. `None`: it has no data.
+    /// Reads the data directory of a stopped member. Returns `None` if it has no complete store.
     pub fn of(data_dir: &Path) -> Result<Option<Predecessor>, SnapshotError> {
         let Some(mut store) = snapshot::stored(data_dir)? else { return Ok(None) };
         if store.receive_mark().is_some() {
@@ -147,12 +148,13 @@ impl Predecessor {
         user_names(&self.users)
     }
 
-    /// Was a snapshot of `cluster` made by this cluster, or by the one that it was restored from?
+    /// Returns whether `cluster` is this cluster or the one that it was restored from.
     pub fn is_of(&self, cluster: ClusterId) -> bool {
         cluster == self.cluster || cluster == self.follows
     }
 
-    /// The CA, in the name of `cluster`, of which the snapshot is. Errors: this member does not have it.
+    /// A copy of the CA, labelled with `cluster`, the id of the snapshot's cluster. Fails if this member does not have
+    /// the CA.
     pub fn ca(&self, data_dir: &Path, cluster: ClusterId) -> Result<CaCopy, String> {
         CaCopy::of(&tls_dir(data_dir), cluster).map(|(copy, _)| copy)
     }

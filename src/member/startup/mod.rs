@@ -1,4 +1,5 @@
-//! From a data directory to a running member, and what is done while none runs: restore, defragment, force a new cluster.
+//! Starts a member from its data directory. Also contains the offline operations: restore, defragment, and
+//! force-new-cluster.
 
 pub(super) mod board_name;
 pub(super) mod bootstrap;

@@ -1,11 +1,11 @@
-//! From a data directory to a running member.
+//! Opens a data directory and starts the member.
 //!
 //! ```text
-//!   open:  lock -> identity -> database -> log -> reconcile      blocks; nothing is started
-//!   start: threads, and the future that is the member's life
+//!   open:  lock -> identity -> database -> WAL -> reconcile      blocks; nothing is started
+//!   start: spawns the threads, and returns the future that runs the member
 //! ```
 //!
-//! After a power cut at any step, the next start continues from what is there.
+//! If power fails at any step, the next start resumes from the files on disk.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -46,20 +46,21 @@ use crate::member::{
 
 use super::{board_name, bootstrap::plain, force_new_cluster::refound};
 
-/// Locks and reads everything. Blocks.
+/// Locks the data directory and loads the member's state. Blocks.
 pub fn open(options: Options) -> Result<Opened, OpenError> {
     claim(&options.data_dir)?.open(options)
 }
 
 impl DataDir {
-    /// Carries out `--force-new-cluster` if it is set, or finishes one that was cut off. `open` does the same, but afterwards
-    /// this board has other keys, which may be needed first. Blocks. The directory must have a member.
+    /// Runs `--force-new-cluster` if it is set, or finishes an interrupted run. `open` does this too, but the
+    /// conversion can replace this board's keys, and the caller may need the new keys before `open`. Blocks. The
+    /// directory must contain a member.
     pub fn refound(&self, options: &Options) -> Result<(), OpenError> {
         let identity = self.identity(|| founder(options))?;
         refound(options, self, identity).map(drop)
     }
 
-    /// Reads everything. Blocks.
+    /// Loads the member's state. Blocks.
     pub fn open(self, options: Options) -> Result<Opened, OpenError> {
         let identity = identify(&options, &self)?;
         let backend = Arc::new(Lmdb::open(&self.db(), &options.lmdb)?);
@@ -81,7 +82,7 @@ fn identify(options: &Options, dir: &DataDir) -> Result<Identity, OpenError> {
     refound(options, dir, identity)
 }
 
-/// Like `open`, on another database and another disk.
+/// Like `open`, but with the given database backend and WAL disk.
 #[cfg(feature = "testing")]
 pub fn open_on<D: Disk + Send + 'static>(
     options: Options,
@@ -177,9 +178,11 @@ pub(super) fn open_log<D: Disk>(
     Ok((wal, boot))
 }
 
-/// Fills a new store: with the same first members on all boards that found a cluster together, or with nothing on a board that
-/// joins one. If an earlier first start was cut off after `member.toml` was written, the settings may name another member by
-/// now: then it starts empty too.
+/// Initializes a new store. Boards that found a cluster together all start with the same members. A joining board
+/// starts with none.
+///
+/// If an earlier first start was interrupted after `member.toml` was written, the settings may now describe a different
+/// member. In that case the store also starts with no members.
 fn found(options: &Options, identity: &Identity, store: &mut Store) -> Result<(), StoreError> {
     let founder = founder(options);
     if (founder.cluster, founder.member) != (identity.cluster, identity.member) {
@@ -204,7 +207,7 @@ fn alone(options: &Options) -> Members {
     BTreeMap::from([(options.name.clone(), options.peer_urls.clone())])
 }
 
-/// The identity of this board in an empty directory.
+/// The identity that this board gets when it starts with an empty data directory.
 pub(in crate::member) fn founder(options: &Options) -> Identity {
     let name = options.name.clone();
     let identity = match &options.start {
@@ -219,7 +222,7 @@ pub(in crate::member) fn founder(options: &Options) -> Identity {
     Identity { host_name: options.host_name.clone(), ..identity }
 }
 
-/// The ids are made from the founder's key: unique, and the same at a second attempt.
+/// Derives the ids from the founder's key, so that they are unique and do not change on a second attempt.
 fn founder_by_key(formation: &Formation, name: String) -> Identity {
     let id = |what: &[u8]| id_of([what, &formation.key[..], formation.token.as_bytes()]);
     let (cluster, member) = (ClusterId(id(b"cluster")), NodeId(id(b"member")));
@@ -230,7 +233,8 @@ pub(super) fn founder_as(cluster: ClusterId, member: NodeId, name: String) -> Id
     Identity { cluster, member, name, incarnation: draw(), founded_s: now_s(), ..Identity::default() }
 }
 
-/// The founder alone, with the settings for the boards that will join.
+/// The initial membership and rows of a forming cluster: only the founder, plus the settings for the boards that will
+/// join.
 fn formed(options: &Options, formation: &Formation) -> (Membership, Vec<(NodeId, Bytes)>) {
     let id = founder_by_key(formation, String::new()).member;
     let me = MemberRow {
@@ -240,12 +244,14 @@ fn formed(options: &Options, formation: &Formation) -> (Membership, Vec<(NodeId,
         board: formation.board.clone(),
         ..MemberRow::default()
     };
-    // The token that the others have to prove is stored once this member leads. From then on they count as missing.
+    // The token that the other boards must present is stored once this member leads. From then on they count as
+    // missing.
     let cluster = ClusterRow { forming: ClusterRow::FORMING_BEGINS, ..looked_after(options) };
     (Membership::of_voters([id]), vec![(NodeId(0), cluster.encode()), (id, me.encode())])
 }
 
-/// The only member of a cluster that boards can join by existing URLs, those of cluster `of`. It publishes its key itself.
+/// The initial membership and rows of a cluster that is restored with the CA of cluster `of`, so that boards can join
+/// with existing invite URLs. The only member publishes its key later.
 pub(super) fn of_ca(options: &Options, id: NodeId, of: ClusterId) -> (Membership, Vec<(NodeId, Bytes)>) {
     let me = MemberRow { peer_urls: options.peer_urls.clone(), ..MemberRow::default() };
     let cluster = ClusterRow { follows: of.0, ..looked_after(options) };
@@ -253,7 +259,7 @@ pub(super) fn of_ca(options: &Options, id: NodeId, of: ClusterId) -> (Membership
     (Membership::of_voters([id]), rows)
 }
 
-/// Settings of a cluster that chooses its voters by itself.
+/// The settings of a cluster with autopilot enabled.
 fn looked_after(options: &Options) -> ClusterRow {
     let Autopilot { voters_max, replace_after_s, learners_max } = options.joining;
     let level = Command::level_known();
@@ -275,13 +281,15 @@ fn founders(members: &Members, token: &str) -> Vec<(NodeId, MemberRow)> {
     founders
 }
 
-/// Of those who found the cluster together: a member tells its name once it serves, and has to be called something before.
+/// The founding members' names from `--initial-cluster`. They are used until each member starts serving and publishes
+/// its own name.
 fn given_names(options: &Options) -> Vec<(NodeId, String)> {
     let Start::Together(members) = &options.start else { return Vec::new() };
     members.iter().map(|(name, urls)| (id_of_member(urls, &options.cluster_token), name.clone())).collect()
 }
 
-/// The same ids as etcd's: a founder's from its peer URLs and the cluster's token, the cluster's from its members.
+/// Derives a founder's id from the same inputs as etcd: its peer URLs and the cluster token. The cluster id is in turn
+/// derived from the member ids.
 fn id_of_member(peer_urls: &[String], token: &str) -> NodeId {
     let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
     urls.sort_unstable();
@@ -289,7 +297,7 @@ fn id_of_member(peer_urls: &[String], token: &str) -> NodeId {
 }
 
 impl Opened {
-    /// The keys of a board that has joined by a URL or admits others.
+    /// Sets the keys of a board that has joined by URL or that admits other boards.
     #[must_use]
     pub fn with_trust(self, trust: Option<BoardTls>) -> Opened {
         Opened { trust, ..self }
@@ -300,13 +308,14 @@ impl Opened {
         (self.identity.cluster, self.identity.member, self.identity.incarnation)
     }
 
-    /// The start of this process, of which peers are told.
+    /// The mark that identifies this start of the process to peers.
     pub fn start_mark(&self) -> crate::types::Start {
         self.identity.starts.last()
     }
 
-    /// Starts the threads. The returned future runs the member and must be polled first whenever the main thread wakes. It ends
-    /// when the member is stopped or cannot go on. Without `peers` the member has no connections to others.
+    /// Starts the threads. The returned future runs the member and must be polled first whenever the main thread wakes.
+    /// It completes when the member is stopped or hits a fatal error. Without `peers`, the member has no connections to
+    /// other members.
     pub fn start(self, peers: Option<Peers>) -> (Member, impl Future<Output = Result<(), Failure>>) {
         if let Some(AutoCompaction::Revisions(0) | AutoCompaction::Periodic(std::time::Duration::ZERO)) =
             self.options.auto_compaction

@@ -1,6 +1,8 @@
-//! Makes a data directory from a snapshot, for a member of a new cluster: like the one that `open` would make for a new
-//! cluster, but with the snapshot's data. All members of the new cluster are made from the same snapshot in the same way; or,
-//! with the old cluster's CA, one member is made and the others join it.
+//! Creates a data directory from a snapshot, for a member of a new cluster. The result is what `open` would create for
+//! a new cluster, but with the snapshot's data.
+//!
+//! Either every member is restored from the same snapshot, or one member is restored with the old cluster's CA and the
+//! others join it.
 
 use std::{io, path::Path};
 
@@ -22,22 +24,22 @@ use crate::{
 /// The options of a restore.
 #[derive(Clone, Copy, Default)]
 pub struct Restoring<'a> {
-    /// Raises the revision by this much, so that no revision is used again that clients have seen after the snapshot.
+    /// Raises the revision by this much, so that revisions that clients saw after the snapshot are not reused.
     pub bump_revision: u64,
-    /// Marks the newest revision as compacted: watches that continue from older ones are told to start anew.
+    /// Marks the newest revision as compacted, so that watches that resume from an older revision must start over.
     pub mark_compacted: bool,
     pub skip_hash_check: bool,
-    /// The CA of the snapshot's cluster: what it has signed stays valid.
+    /// The CA of the snapshot's cluster. If given, the certificates that it signed stay valid.
     pub ca: Option<&'a CaCopy>,
-    /// The accesses and invitations of the new cluster. `None`: those of the snapshot.
+    /// The access tokens and invitations for the new cluster. `None` keeps those in the snapshot.
     pub inherited: Option<&'a Inherited>,
-    /// The users and roles of the new cluster. `None`: those of the snapshot.
+    /// The users and roles for the new cluster. `None` keeps those in the snapshot.
     pub users: Option<&'a Bytes>,
 }
 
-/// Makes the data directory of `options`, which must not exist or be empty.
+/// Creates the data directory in `options`. It must be empty or not exist yet.
 ///
-/// Errors: the snapshot is broken, or there is no room. Nothing is left behind then.
+/// Fails if the snapshot is corrupt or the disk is full. A failed restore leaves nothing behind.
 pub fn restore(snapshot: &Path, options: &Options, how: Restoring<'_>) -> Result<Restored, SnapshotError> {
     if how.ca.is_some() && !matches!(options.start, Start::Alone) {
         return Err(SnapshotError::NoStore {
@@ -47,8 +49,8 @@ pub fn restore(snapshot: &Path, options: &Options, how: Restoring<'_>) -> Result
     }
     let (identity, (membership, members)) = match how.ca {
         None => (founder(options), founding(options)),
-        // The ids are random: ids made from the settings could be those of the old cluster, and its members would accept this
-        // one.
+        // Use random ids. Ids derived from the settings could equal the old cluster's, and its members would then
+        // accept this member.
         Some(ca) => {
             let (cluster, member) = (ClusterId(draw()), NodeId(draw()));
             let name = options.name.clone();

@@ -1,14 +1,18 @@
-//! Has a client ever used this store? If not, the board may join a cluster and give the store up.
+//! Determines whether a client has ever used this store. If not, the board may discard the store and join a cluster.
 //!
-//! It counts as used if
-//! - there is another member, or ever was one;
-//! - a client has written a key, even if it was deleted since;
-//! - a client has a lease;
-//! - boards have registered with a discovery token that it serves.
+//! The store counts as used if any of these holds:
 //!
-//! Solder's own keys do not count: invitations, tokens without registered boards, and what this board reports of its devices and services,
-//! as each board with GPIO lines does at once. It reports the same in any cluster. Compaction removes the keys that clients have deleted.
-//! So every revision must belong to a key that is still there and is Solder's own.
+//! - The cluster has, or ever had, another member.
+//! - A client has written a key, even if the key was deleted later.
+//! - A client has a lease.
+//! - Boards have registered with a discovery token that this board serves.
+//!
+//! Solder's own keys do not count. These are invitations, discovery tokens without registered boards, and the keys that
+//! describe this board's devices and services. Every board with GPIO lines writes those at startup, and would write
+//! them again in any other cluster.
+//!
+//! Compaction removes all traces of deleted keys. So the store counts as unused only if every revision belongs to one
+//! of Solder's own keys that still exists.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -20,14 +24,15 @@ use crate::{
     types::{Revision, is_private},
 };
 
-/// Public keys that Solder writes itself: the marks of discovery tokens.
+/// Prefixes of the client-visible keys that Solder writes for discovery tokens.
 const TOKENS: &[u8] = b"/_etcd/tokens/";
 const REGISTRY: &[u8] = b"/_etcd/registry/";
 
 /// `services/web/kitchen` is written by the board kitchen.
 const SERVICES: &[u8] = b"services/";
 
-/// A lease of this length without keys is one on which this board has kept its devices or services, or ends before the board has joined.
+/// Leases without keys are ignored up to this TTL. Such a lease either held this board's devices or services, or will
+/// expire before the board has joined.
 const BRIEF_S: i64 = 60;
 
 const SLICE: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };
@@ -40,11 +45,12 @@ const FOUNDING: Revision = Revision(1);
 pub enum Use {
     /// The cluster has, or had, other members.
     Members,
-    /// This board was always the only member; what else was found, as part of a sentence.
+    /// This board was always the only member. Holds the evidence of use, as a sentence fragment.
     Alone(String),
 }
 
-/// `None`: it is unused. `token` is that of the discovery URL by which the board is to join. Reads only.
+/// Returns why the store counts as used, or `None` if it is unused. `token` comes from the discovery URL that the board
+/// will join with. Does not modify the directory.
 pub fn use_of(data_dir: &Path, token: &str) -> Result<Option<Use>, SnapshotError> {
     if let Some(file) = foreign_file(data_dir) {
         return Ok(Some(Use::Alone(format!("there are other files in it ({file})"))));
@@ -55,10 +61,10 @@ pub fn use_of(data_dir: &Path, token: &str) -> Result<Option<Use>, SnapshotError
     if let Some(found) = in_store(&store, store_of)? {
         return Ok(Some(found));
     }
-    // The log has changes that are not in the database yet.
+    // The WAL can have changes that are not in the database yet.
     let is_whole = snapshot::replay(&mut store, &data_dir.join("wal"))?;
     let found = in_store(&store, store_of)?;
-    // The rest of the log may add a member.
+    // Entries that were not replayed may add a member.
     Ok(found.or_else(|| (!is_whole).then_some(Use::Members)))
 }
 
@@ -69,7 +75,7 @@ fn foreign_file(data_dir: &Path) -> Option<String> {
     names.find(|name| !crate::member::board::data_dir::is_ours(name))
 }
 
-/// What does not count in a store.
+/// Identifies the keys that belong to this board and its discovery token.
 #[derive(Clone, Copy)]
 struct Own<'a> {
     token: &'a str,
@@ -90,7 +96,7 @@ fn in_store(store: &Store, own: Own<'_>) -> Result<Option<Use>, ReadError> {
     Ok(in_history(store, own)?.map(Use::Alone))
 }
 
-/// A change that was made by a client, as part of a sentence.
+/// Searches the history for a change made by a client, and describes it as a sentence fragment.
 fn in_history(store: &Store, own: Own<'_>) -> Result<Option<String>, ReadError> {
     let (_, mut cursor) = store.export()?;
     let mut known = BTreeSet::from([FOUNDING]);
@@ -129,7 +135,7 @@ fn in_record(record: &RevRecord, own: Own<'_>) -> Option<String> {
     is_of_a_board.then(|| "other boards find each other by a discovery token there".into())
 }
 
-/// Does this board write the key by itself, to say what it has?
+/// Returns whether this board writes the key automatically, to describe its devices or services.
 fn is_report(key: &[u8], board: &str) -> bool {
     if let Some(place) = key.strip_prefix(SERVICES) {
         return place.rsplit(|byte| *byte == b'/').next() == Some(board.as_bytes());

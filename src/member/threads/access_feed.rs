@@ -1,7 +1,7 @@
-//! The accesses of clients, from the store's thread to the engine: all of them, whenever one may have changed.
+//! Sends the access tokens from the store thread to the engine. The full set is sent whenever a token may have changed.
 //!
-//! They are ordinary keys that are hidden from clients. Each is read once after a change, so that the engine can check a
-//! credential without asking the store.
+//! Tokens are ordinary keys that are hidden from clients. Reading them once after each change lets the engine check a
+//! credential without querying the store.
 
 use std::collections::BTreeSet;
 
@@ -13,19 +13,19 @@ use crate::{
     types::{Bytes, KeyRange, KeyRev, LeaseId, Outcome, RangeAt, RangeRequest},
 };
 
-/// The beginning of their keys. The name of the access follows.
+/// The key prefix of access tokens. The token's name follows it.
 pub(in crate::member) const ACCESSES: &str = "/_solder/access/";
 
 const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
-/// An access as it is stored.
+/// An access token's row, before it is decoded.
 pub(in crate::member) struct StoredAccess {
     pub(in crate::member) name: String,
     pub(in crate::member) value: Bytes,
     pub(in crate::member) lease: LeaseId,
 }
 
-/// Knows the leases of accesses: when one ends, its accesses do.
+/// Tracks the tokens' leases, because revoking a lease deletes its tokens.
 pub(super) struct AccessFeed {
     leases: BTreeSet<LeaseId>,
 }
@@ -33,12 +33,13 @@ pub(super) struct AccessFeed {
 impl AccessFeed {
     pub(super) fn new(store: &Store) -> AccessFeed {
         let mut feed = AccessFeed { leases: BTreeSet::new() };
-        // The engine has read the same a moment ago, and has told of an error.
+        // The engine has just read the same keys, and has logged any error.
         let _ = feed.read(store);
         feed
     }
 
-    /// May this applied command have changed an access? The cluster itself writes them, by transactions.
+    /// Returns whether this applied command may have changed a token. Only Solder writes tokens, always in
+    /// transactions.
     pub(super) fn is_concerned(&self, data: &[u8], outcome: &Outcome, change: Option<&Change>) -> bool {
         match (outcome, change) {
             (Outcome::Txn(txn), _) => txn.succeeded && memmem::find(data, ACCESSES.as_bytes()).is_some(),
@@ -62,7 +63,7 @@ pub(in crate::member) fn read(store: &Store) -> Result<Vec<StoredAccess>, StoreE
         let slice = match store.range(&mut cursor, SLICE) {
             Ok(slice) => slice,
             Err(ReadError::Store(error)) => return Err(error),
-            // The store is being replaced by another member's: it is read again afterwards.
+            // A transfer from another member is replacing the store. The tokens are read again afterwards.
             Err(ReadError::Refused(_)) => return Ok(accesses),
         };
         accesses.extend(slice.rows.iter().filter_map(|row| {

@@ -1,6 +1,7 @@
-//! Flushing. The store's thread decides when; the work is done by a thread of its own, which may be as slow as the card.
+//! Flushes pending changes to the database. The store thread decides when to flush (`FlushPlan`). A separate thread
+//! does the writing, so a slow SD card does not block the store thread.
 //!
-//! The same thread defragments: meanwhile there is no flush.
+//! The flush thread also runs defragmentation. No flush happens during that time.
 
 use std::{
     sync::{
@@ -21,25 +22,25 @@ use crate::{
 
 use super::{mailbox::Mailbox, store_thread::StoreJob};
 
-/// After "no room" the next attempt waits this long, and twice as long each time, up to the maximum.
+/// The retry delay after a flush fails on a full disk. It doubles with each failure, up to the maximum.
 const BACK_OFF_MIN: Duration = Duration::from_millis(250);
 const BACK_OFF_MAX: Duration = Duration::from_secs(5);
 
-/// Pending changes cannot be flushed before this board's own log has them. Then the plan looks again after this time.
+/// The retry delay when pending changes cannot be flushed because this board's WAL has not synced them yet.
 const NOT_YET: Duration = Duration::from_millis(50);
 
-/// The longest pause of `leave_disk`, and after a flush.
+/// The longest pause in `leave_disk`, and the longest pause between flushes.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// During a pause, the thread looks this often whether requests have begun to wait for it.
+/// How often a pausing thread checks whether its work has become urgent.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The longest wait of a change for the sake of later ones.
+/// The longest delay that write throttling adds to a change.
 const SLOW_DOWN_MAX: Duration = Duration::from_millis(100);
 
 /// Work for the flush thread.
 pub(in crate::member) enum Flush {
-    /// While the second is set, requests wait for the flush.
+    /// Flushes pending changes. The flag is set while the flush is urgent because requests are waiting for it.
     Pending(Box<FlushJob>, Arc<AtomicBool>),
     Defragment(DefragmentJob),
 }
@@ -72,7 +73,8 @@ pub(in crate::member) fn run(backend: &dyn Backend, mailbox: &Mailbox<Flush>, st
     }
 }
 
-/// Pauses for as long as the work that began then has taken, unless it becomes urgent. So the disk is free for the log half of the time.
+/// Pauses for as long as the work since `begun` has taken, or until `is_urgent` returns true. This leaves the disk free
+/// for the WAL half of the time.
 pub(super) fn leave_disk(begun: Instant, is_urgent: impl Fn() -> bool) {
     let until = Instant::now() + begun.elapsed().min(PAUSE_MAX);
     while !is_urgent()
@@ -88,19 +90,19 @@ pub(super) struct FlushPlan {
     mailbox: Arc<Mailbox<Flush>>,
     interval: Duration,
     pending_bytes_max: u64,
-    /// Since when a job has been under way.
+    /// When the running job started.
     out_since: Option<Instant>,
     /// Since when changes have been pending.
     pending_since: Option<Instant>,
-    /// There was nothing to write, or no room for it.
+    /// The earliest next attempt, after there was nothing to write or the disk was full.
     not_before: Option<Instant>,
-    /// The card is left to others after a flush, unless much is pending.
+    /// The end of the pause after a flush, which frees the disk for other writers. Ignored if many changes are pending.
     rests_until: Option<Instant>,
     back_off: Duration,
     hurry: bool,
     /// How long the last flush has taken.
     took: Duration,
-    /// Shared with the flush that is out.
+    /// Shared with the running flush.
     is_urgent: Arc<AtomicBool>,
 }
 
@@ -121,22 +123,23 @@ impl FlushPlan {
         }
     }
 
+    /// Returns whether a flush or a defragmentation is running.
     pub(super) fn is_out(&self) -> bool {
         self.out_since.is_some()
     }
 
-    /// Has the last flush failed for lack of room?
+    /// Returns whether the last flush failed because the disk was full.
     pub(super) fn lacks_room(&self) -> bool {
         self.back_off > BACK_OFF_MIN
     }
 
-    /// Makes all pending changes due at once.
+    /// Makes all pending changes due immediately.
     pub(super) fn hurry(&mut self) {
         self.hurry = true;
         (self.not_before, self.rests_until) = (None, None);
     }
 
-    /// A flush that is out goes on without pauses, because the end of the process waits for it.
+    /// Stops the flush thread. A running flush finishes without pauses, because shutdown waits for it.
     pub(in crate::member) fn close(&self) {
         self.is_urgent.store(true, Ordering::Relaxed);
         self.mailbox.close();
@@ -159,7 +162,7 @@ impl FlushPlan {
         }
     }
 
-    /// False: another job is under way, or the store is catching up.
+    /// Starts a defragmentation. Returns false if another job is running or the store is catching up.
     pub(in crate::member) fn start_defragment(&mut self, store: &mut Store) -> bool {
         if self.is_out() {
             return false;
@@ -179,22 +182,23 @@ impl FlushPlan {
         store.finish_defragment(result)
     }
 
-    /// When a flush may start, if not at once.
+    /// The earliest time at which a flush may start. `None` means immediately.
     fn starts_at(&self, store: &Store) -> Option<Instant> {
         let rests = self.rests_until.filter(|_| store.pending_bytes() < self.pending_bytes_max / 2);
         self.not_before.max(rests)
     }
 
-    /// Do requests wait for room, or will they soon?
+    /// Returns whether requests are blocked on the flush, or soon will be.
     fn is_urgent(&self, store: &Store) -> bool {
         self.hurry || store.unfinished().is_some() || store.pending_bytes() >= self.pending_bytes_max / 8 * 7
     }
 
-    /// How long to wait before more changes are applied, after those that came since `pending_before`.
+    /// How long to pause before applying more changes. `pending_before` is the pending size before the latest batch.
     pub(super) fn slow_down(&self, store: &Store, pending_before: u64, now: Instant) -> Option<Duration> {
         let pending = store.pending_bytes();
         let added = pending.saturating_sub(pending_before);
-        // The first flush has no other to go by, and one of larger values takes longer.
+        // Use the running flush's duration if it is longer. The first flush has no predecessor, and larger values take
+        // longer.
         let flush = self.took.max(now.saturating_duration_since(self.out_since?));
         slow_down(flush, self.pending_bytes_max, pending, added)
     }
@@ -214,7 +218,8 @@ impl FlushPlan {
         at.map(|at| self.starts_at(store).map_or(at, |starts_at| at.max(starts_at)))
     }
 
-    /// True: it is done. False: there was no room; it is tried again.
+    /// Handles the result of a flush. Returns true on success, or false if the disk was full and the flush will be
+    /// retried.
     pub(in crate::member) fn done(
         &mut self,
         store: &mut Store,
@@ -245,8 +250,8 @@ impl FlushPlan {
     }
 }
 
-/// Once three quarters of what may be pending is, changes are slowed down, the more the less room is left. So the rest lasts about as long
-/// as the last flush has taken, and no change waits for a whole flush.
+/// Throttles writes once pending changes reach three quarters of their limit. The delay grows as the limit gets closer.
+/// The last quarter then lasts about as long as a flush takes, so no change has to wait for a whole flush.
 fn slow_down(
     flush: Duration,
     pending_bytes_max: u64,
@@ -256,7 +261,7 @@ fn slow_down(
     let rest_bytes = (pending_bytes_max / 4).max(1);
     let used_bytes = pending_bytes.checked_sub(pending_bytes_max - rest_bytes)?;
     let share = |bytes: u64| bytes.min(rest_bytes) as f64 / rest_bytes as f64;
-    // Twice, because on average half of the rest is used.
+    // The factor 2 compensates for `share(used_bytes)`, which averages one half.
     Some(flush.mul_f64(2.0 * share(used_bytes) * share(added_bytes)).min(SLOW_DOWN_MAX))
 }
 
@@ -285,7 +290,7 @@ mod tests {
         assert_eq!(looks.get(), 3);
     }
 
-    /// No other flush tells how long it takes.
+    /// There is no earlier flush to estimate the duration from.
     #[test]
     fn the_first_flush_slows_changes_down() {
         const MAX: u64 = 1 << 20;

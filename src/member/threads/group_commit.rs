@@ -1,20 +1,23 @@
-//! Group commit: how long the log's thread waits for more entries before it writes a batch.
+//! Group commit: decides how long the WAL thread waits for more entries before it writes a batch.
 //!
-//! A client that has just been answered is likely to write again at once, and a sync takes about the same time, and wears a
-//! card as much, for one entry as for twenty. So a batch waits for as many entries as there were clients a moment ago, but no longer
-//! than a sync takes: almost nothing on a fast disk. A single client never waits.
+//! A client that has just received a response is likely to write again immediately. A sync takes about the same time,
+//! and causes the same SD card wear, for one entry as for twenty. So the thread waits for as many entries as there were
+//! active clients a moment ago. It waits no longer than a sync takes, which is negligible on a fast disk. A single
+//! client never waits.
 //!
-//! Without this wait, clients split into two groups, each of which waits for the other one's sync. With several members, an answer
-//! needs the syncs of two, so a shorter wait ends before the clients are back: on slow cards, 16 clients put a third less.
+//! Without this wait, clients split into two groups, and each group waits for the other's sync. A shorter wait is not
+//! enough either. With several members, a response needs syncs on two of them, so the wait would end before the clients
+//! write again. On slow SD cards, that cut the put rate of 16 clients by a third.
 
 use std::time::Duration;
 
 /// No batch waits longer than this, even on a slow disk.
 const PATIENCE_MAX: Duration = Duration::from_millis(5);
 
-/// The last sync counts one part in this many of the moving average.
+/// The latest sync has a weight of 1 / `WEIGHT` in the moving average.
 const WEIGHT: u32 = 8;
 
+/// Predicts whether more entries are about to arrive.
 #[derive(Debug, Default)]
 pub(super) struct Gather {
     /// The number of entries that are likely to arrive soon.
@@ -24,7 +27,7 @@ pub(super) struct Gather {
 }
 
 impl Gather {
-    /// Called when a batch has been synced. `waiting`: entries that have arrived meanwhile.
+    /// Called after a batch is synced. `waiting` is the number of entries that arrived during the sync.
     pub(in crate::member) fn synced(&mut self, entries: usize, waiting: usize, took: Duration) {
         self.expected = entries + waiting;
         self.sync = self.sync - self.sync / WEIGHT + took / WEIGHT;
@@ -60,7 +63,7 @@ mod tests {
         let mut gather = Gather::default();
         gather.synced(3, 5, Duration::from_millis(4));
         assert!(gather.expects_more(7) && !gather.expects_more(8));
-        // They did not come.
+        // The expected clients did not write again.
         gather.synced(5, 0, Duration::from_millis(4));
         assert!(!gather.expects_more(5));
     }

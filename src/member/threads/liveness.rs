@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The signs of life of one thread.
+/// The time of one thread's most recent progress.
 #[derive(Clone)]
 pub(in crate::member) struct Beat(Arc<Inner>);
 
@@ -35,7 +35,8 @@ impl Beat {
     }
 }
 
-/// How long ago each thread completed a turn. Idle threads are asked every few seconds, so a large value means that one hangs.
+/// How long ago each thread completed a turn. Idle threads are pinged every few seconds, so a large value means that
+/// the thread is hung.
 #[derive(Clone, Copy, Debug)]
 pub struct Pulse {
     pub engine: Duration,

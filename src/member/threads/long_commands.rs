@@ -1,4 +1,4 @@
-//! Log messages about a command that is applied in parts and takes long.
+//! Logs the progress of a long-running command that the store applies in parts.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use crate::store::Store;
 /// The time between two messages.
 const TELL_EVERY: Duration = Duration::from_secs(3);
 
-/// The command that is under way, if there is one.
+/// Tracks the partly applied command, if there is one.
 #[derive(Default)]
 pub(in crate::member) struct Parts(Option<UnderWay>);
 

@@ -1,7 +1,7 @@
-//! Jobs for a thread: they wait in a list, and the thread takes the whole list at once.
+//! A thread's job queue. The receiving thread takes all queued jobs in one batch.
 //!
-//! A mailbox has no bound of its own. The senders bound it (requests under way, Raft's bytes that are not durable or applied
-//! yet), so sending never blocks and no job is lost.
+//! The queue itself is unbounded, so sending never blocks and no job is lost. The senders bound its size through their
+//! limits on requests in progress and on Raft entries that are not yet durable or applied.
 
 use std::{
     mem,
@@ -33,7 +33,7 @@ impl<T> Mailbox<T> {
         self.wake(state);
     }
 
-    /// Sends all of them with one wake.
+    /// Sends all items with a single wakeup.
     pub(in crate::member) fn send_all(&self, items: &mut Vec<T>) {
         if items.is_empty() {
             return;
@@ -43,19 +43,19 @@ impl<T> Mailbox<T> {
         self.wake(state);
     }
 
-    /// Adds a job that can wait until the thread wakes for another one.
+    /// Queues a job without waking the thread. The job runs when the thread next wakes.
     pub(in crate::member) fn leave(&self, item: T) {
         self.lock().waiting.push(item);
     }
 
-    /// The thread ends once it has done the jobs that are there.
+    /// Closes the mailbox. The thread exits once it has finished the queued jobs.
     pub(in crate::member) fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
         self.wake(state);
     }
 
-    /// Waits for jobs, or until the deadline. False: the mailbox is closed and empty.
+    /// Waits for jobs, or until the deadline. Returns false if the mailbox is closed and empty.
     pub(in crate::member) fn take(&self, into: &mut Vec<T>, deadline: Option<Instant>) -> bool {
         let mut state = self.lock();
         while state.waiting.is_empty() && !state.closed {
@@ -79,7 +79,7 @@ impl<T> Mailbox<T> {
         open
     }
 
-    /// Takes the jobs that are there, without waiting.
+    /// Takes the queued jobs without waiting.
     pub(super) fn take_now(&self, into: &mut Vec<T>) {
         take_all(&mut self.lock().waiting, into);
     }

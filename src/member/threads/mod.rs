@@ -1,4 +1,4 @@
-//! The threads of a member and their mailboxes. The threads end when this is dropped.
+//! Starts a member's WAL, store and flush threads and owns their mailboxes. Dropping `Threads` stops and joins them.
 
 pub(super) mod access_feed;
 pub(super) mod flush_thread;
@@ -91,7 +91,7 @@ fn spawn(name: &'static str, inbox: &Arc<Inbox>, work: impl FnOnce() + Send + 's
         .unwrap_or_else(|error| panic!("cannot start the {name} thread: {error}"))
 }
 
-/// Ends the member if a thread panics, in builds where a panic does not end the process anyway.
+/// A guard that stops the member if its thread panics. It matters in builds where a panic does not abort the process.
 struct LastWords {
     name: &'static str,
     inbox: Arc<Inbox>,

@@ -1,7 +1,7 @@
 //! Pins keep history readable for long reads: compaction removes nothing that a pin needs.
 //!
-//! A pin ends when its `Pin` is dropped, or when it was not used for long: a stalled reader must not keep the card from getting
-//! its space back. The reader's next request is then refused, so no answer is ever incomplete without an error.
+//! A pin is released when its `Pin` is dropped, and expires after `PIN_IDLE_MAX` without use. Expiry prevents a stalled
+//! reader from holding on to disk space. That reader's next request fails, so a result is never silently incomplete.
 
 use std::{
     collections::BTreeMap,
@@ -19,10 +19,10 @@ use super::{mailbox::Mailbox, store_thread::StoreJob};
 /// A pin that was not used for this time expires.
 pub(super) const PIN_IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// Expired pins are looked for this often. Removal can wait a second.
+/// How often to check for expired pins. Removing history can wait a second.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The pins of this board's readers. Belongs to the store's thread.
+/// The pins of this board's readers. Owned by the store thread.
 #[derive(Default)]
 pub(super) struct Pins {
     used_at: BTreeMap<PinId, Instant>,
@@ -45,12 +45,13 @@ impl Pins {
         store.unpin(id);
     }
 
-    /// The pin is still in use. False: it has expired.
+    /// Marks the pin as recently used. Returns false if it has expired.
     pub(in crate::member) fn touch(&mut self, id: PinId, now: Instant) -> bool {
         self.used_at.get_mut(&id).map(|used_at| *used_at = now).is_some()
     }
 
-    /// Removes expired pins. Returns when to look again: soon, because `Pin`s are dropped without notice.
+    /// Removes expired pins, and returns the time of the next check. Checks are frequent because dropping a `Pin` does
+    /// not wake the store thread.
     pub(super) fn expire(&mut self, store: &mut Store, now: Instant) -> Option<Instant> {
         let idle = |used_at: &Instant| now.saturating_duration_since(*used_at) >= PIN_IDLE_MAX;
         let stale: Vec<PinId> =

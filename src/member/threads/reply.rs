@@ -1,4 +1,5 @@
-//! Answers to a task of the main thread, from the store's thread or from the engine.
+//! One-shot channels that deliver a result to a task on the main thread: `Reply` from the store thread, and `Slot` from
+//! the engine.
 
 use std::{
     cell::RefCell,
@@ -15,22 +16,23 @@ use crate::{store::ReadError, types::Error};
 
 use super::store_thread::StoreThread;
 
-/// Work for the store's thread. The answer is put into a `Reply`.
+/// Work for the store thread. The result goes into a `Reply`.
 pub(in crate::member) trait Query: Send {
-    /// `Some`: the work is done, and this wakes the task. `None`: no task waits for it any more, or the store has failed.
+    /// Runs the query, and returns a handle that wakes the waiting task. Returns `None` if no task is waiting any more,
+    /// or if the store has failed.
     fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<Arc<dyn Answered>>;
 
-    /// The work will not be done. Called on the main thread.
+    /// Fails the query without running it. Called on the main thread.
     fn refuse(self: Box<Self>, error: Error);
 }
 
-/// An answer that is ready.
+/// A result that is ready for delivery.
 pub(in crate::member) trait Answered: Send + Sync {
-    /// Hands it to its task. Called on the main thread, because tasks are woken there.
+    /// Hands the result to its task. Called on the main thread, because tasks are woken there.
     fn deliver(&self);
 }
 
-/// An answer that may still be missing, and the task that waits for it.
+/// A result that may not have arrived yet, and the task that is waiting for it.
 struct Awaited<T> {
     value: Option<T>,
     waker: Option<Waker>,
@@ -49,8 +51,9 @@ impl<T> Awaited<T> {
     }
 }
 
-/// Holds the answer from the store's thread. The task sees it only once the engine has delivered it, even if it is polled earlier: the
-/// engine then has all reports that the store's thread sent before the answer, such as the size of a defragmented database.
+/// Holds a result from the store thread. The task sees the result only after the engine has delivered it, even if the
+/// task is polled earlier. By then the engine has processed all earlier reports from the store thread, such as the size
+/// of a defragmented database.
 pub(in crate::member) struct Reply<T> {
     awaited: Mutex<Awaited<Result<T, Error>>>,
     /// Used by the main thread only.
@@ -96,7 +99,7 @@ struct Asked<T, F> {
     reply: Arc<Reply<T>>,
 }
 
-/// Makes work for the store, and the place for its answer.
+/// Creates a query for the store thread, and the `Reply` that will receive its result.
 pub(in crate::member) fn query<T, F>(work: F) -> (Box<dyn Query>, Arc<Reply<T>>)
 where
     T: Send + 'static,
@@ -138,7 +141,7 @@ where
     }
 }
 
-/// Holds the answer from the engine, which runs on the same thread.
+/// Holds a result from the engine, which runs on the same thread as the waiting task.
 pub(in crate::member) struct Slot<T>(RefCell<Awaited<T>>);
 
 pub(in crate::member) type ResultSlot<T> = Rc<Slot<Result<T, Error>>>;

@@ -1,6 +1,6 @@
-//! Reports from the threads to the main thread: one list, one waker.
+//! Reports from the worker threads to the main thread, through a single inbox.
 //!
-//! The main thread is woken only when the list was empty, so that a burst costs one wake.
+//! The main thread is woken only if the inbox was empty, so a burst of reports costs one wakeup.
 
 use std::{
     mem,
@@ -25,24 +25,26 @@ use super::{
 };
 
 pub(in crate::member) enum Report {
-    /// The log has synced all entries up to this ticket. `took` is `None` if that needed no sync.
+    /// The WAL has synced all entries up to this ticket. `took` is `None` if that needed no sync.
     Persisted {
         ticket: Ticket,
         took: Option<Duration>,
     },
+    /// Whether the WAL has enough free disk space.
     LogRoom(bool),
+    /// Whether the store can apply more entries. False while pending changes are at their limit.
     StoreRoom(bool),
-    /// Whether the database has room for what may be pending.
+    /// Whether the database has enough free space for the maximum amount of pending changes.
     DatabaseRoom(bool),
     Applied(Box<AppliedReport>),
     Transfer(TransferDone),
-    /// The leader is sending its store to this member, and there is no room for it: why. It is tried again.
+    /// There is not enough space for the store that the leader is sending. Holds the error. The transfer is retried.
     NoRoomForTransfer(String),
     /// A slice of history, for watchers that are behind.
     Scanned(Scanned),
-    /// Answers of the store that tasks of the main thread can take now.
+    /// Query results that are ready for delivery to tasks on the main thread.
     Answered(Vec<Arc<dyn Answered>>),
-    /// The database has all entries up to here and has this size; `took` is the time of the transaction, if there was one.
+    /// The database has all entries up to `index`. `took` is the duration of the transaction, if there was one.
     Flushed {
         index: Index,
         usage: Usage,
@@ -50,7 +52,7 @@ pub(in crate::member) enum Report {
         pending_bytes: u64,
         took: Option<Duration>,
     },
-    /// This board cannot go on: the reason, and what to do.
+    /// A fatal error, with the reason and the fix.
     Failed(String),
 }
 
@@ -79,7 +81,7 @@ pub(in crate::member) struct AppliedReport {
     pub(in crate::member) alarms: Option<Vec<(NodeId, AlarmKind)>>,
     /// All rows of members, if they may have changed.
     pub(in crate::member) members: Option<Vec<(NodeId, Bytes)>>,
-    /// All accesses of clients, if they may have changed.
+    /// All access tokens, if they may have changed.
     pub(in crate::member) accesses: Option<Vec<StoredAccess>>,
 }
 

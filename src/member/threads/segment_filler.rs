@@ -1,4 +1,4 @@
-//! Fills the log's next segment while the log is written: a thread that lives as long as that takes.
+//! Prefills the next WAL segment on a short-lived background thread, while the WAL continues to be written.
 
 use std::{
     sync::{
@@ -13,17 +13,17 @@ use crate::{system, wal::NewSlot};
 
 use super::{flush_thread::leave_disk, mailbox::Mailbox, wal_thread::LogJob};
 
-/// Ends the thread when it is dropped: no other process may find a file that still changes.
+/// Dropping this stops and joins the thread, so that another process never finds a file that is still being written.
 pub(super) struct Filler {
     shared: Arc<Shared>,
-    /// Returns whether the segment is there.
+    /// Returns whether the segment was created.
     thread: Option<JoinHandle<bool>>,
 }
 
 #[derive(Default)]
 struct Shared {
     is_over: AtomicBool,
-    /// The log waits, so the thread makes no pauses.
+    /// The WAL is waiting for the segment, so the thread must not pause.
     is_urgent: AtomicBool,
     is_done: AtomicBool,
 }
@@ -51,19 +51,19 @@ impl Filler {
         self.shared.is_done.load(Ordering::Acquire)
     }
 
-    /// Waits for the thread, which hurries now. Returns whether the segment is there.
+    /// Tells the thread to stop pausing and waits for it. Returns whether the segment was created.
     pub(super) fn finish(mut self) -> bool {
         self.shared.is_urgent.store(true, Ordering::Relaxed);
         self.join()
     }
 
     fn join(&mut self) -> bool {
-        // If it has panicked, the segment is missing, and the log makes another one.
+        // If the thread panicked, the segment is missing, and the WAL creates another one.
         self.thread.take().is_some_and(|thread| thread.join().unwrap_or(false))
     }
 }
 
-/// To be called after each piece. False: the log has ended.
+/// Returns a callback that pauses after each chunk. The callback returns false once the WAL has shut down.
 fn pause_after(mut begun: Instant, shared: &Shared) -> impl FnMut() -> bool {
     let is_over = || shared.is_over.load(Ordering::Relaxed);
     move || {

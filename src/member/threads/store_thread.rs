@@ -1,13 +1,13 @@
-//! The store's thread: applies entries, reads, starts flushes. It never waits for a sync.
+//! The store thread: applies entries, runs queries, and starts flushes. It never waits for a sync.
 //!
 //! ```text
-//!   Apply, Transfer   first, in order; they wait while the pending changes are at their limit. A command that changes very many
-//!                     keys is applied in parts, with a query, a flush, or both between two parts
-//!   Query             one slice at a time; jobs of the first line that have arrived meanwhile go first
-//!   flush             handed to the flush thread, one at a time, and taken back
+//!   Apply, Transfer   run first, in order. They wait while pending changes are at their limit. A command that
+//!                     changes very many keys is applied in parts, and queries and flushes run between the parts
+//!   Query             one slice at a time. Apply and Transfer jobs that arrive in the meantime run first
+//!   flush             handed to the flush thread, one at a time. The result comes back as FlushDone
 //! ```
 //!
-//! Not here: decisions about entries.
+//! This thread only executes entries. It makes no decisions about them.
 
 use std::{
     collections::VecDeque,
@@ -35,17 +35,18 @@ use super::{
     watch_feed::WatchFeed,
 };
 
-/// How often a full disk is checked for room.
+/// How often a full disk is checked for free space.
 const ROOM_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// The pages that storing one piece may write, in units of the piece's size: two tables, and the pages that lead to their rows.
+/// How much storing one transfer chunk may write, as a multiple of the chunk size. It covers two tables and the pages
+/// that lead to their rows.
 const PAGES_PER_PIECE: u64 = 4;
 
-/// Answers are reported together, but none waits longer than this for the next ones.
+/// Query results are reported in batches, but a result waits no longer than this for later ones.
 const REPORT_AFTER: Duration = Duration::from_micros(300);
 
 pub(in crate::member) enum StoreJob {
-    /// The log has synced all entries up to `durable`.
+    /// Applies entries. The WAL has synced all entries up to `durable`.
     Apply {
         entries: Vec<Entry>,
         durable: Index,
@@ -68,9 +69,10 @@ pub(in crate::member) enum StoreJob {
 
 pub(in crate::member) struct Options {
     pub(in crate::member) origin: NodeId,
-    /// The first entry after those that the log held at the start. Entries before it are applied even if the pending changes
-    /// are at their limit: reads wait for them, and on a full card they would wait for ever. Their size was bounded when they
-    /// were written. Only a command that is applied in parts waits for room in between, because nothing bounds its changes.
+    /// The first index after the entries that the WAL held at startup. Replayed entries are applied even if pending
+    /// changes are at their limit, because reads wait for them and would wait forever on a full disk. Their size was
+    /// bounded when they were written. The exception is a command that is applied in parts: its changes are unbounded,
+    /// so it still waits for flushes between parts.
     pub(in crate::member) replay_until: Index,
     pub(in crate::member) piece_bytes: u64,
     pub(in crate::member) flush_interval: Duration,
@@ -97,15 +99,15 @@ pub(in crate::member) struct StoreThread {
     /// A query that waits until a transfer has completed the store.
     put_off: Option<Box<dyn Query>>,
     failed: bool,
-    /// The requests that wait for a defragmentation, and whether one is under way.
+    /// The requests that are waiting for a defragmentation.
     defragments: Vec<Arc<Reply<Result<(), String>>>>,
     /// The compacted revision at the time of the last of these requests.
     defragment_after: Revision,
     defragmenting: bool,
     work_not_before: Option<Instant>,
-    /// There is no room for the store that another member sends.
+    /// There is not enough space for the store that another member is sending.
     transfer_stuck: bool,
-    /// The disk is full: when to check it for room again.
+    /// Set while the disk is full: when to check for free space again.
     room_again_at: Option<Instant>,
 }
 
@@ -177,7 +179,7 @@ impl StoreThread {
         self.pins.pin(&mut self.store, revision, &self.mailbox)
     }
 
-    /// The pin is still in use. Errors: it has expired.
+    /// Marks the pin as recently used. Fails if it has expired.
     pub(in crate::member) fn touch(&mut self, pin: &Pin) -> Result<(), ReadError> {
         if self.pins.touch(pin.id(), Instant::now()) { Ok(()) } else { Err(Error::Timeout.into()) }
     }
@@ -192,7 +194,7 @@ impl StoreThread {
         assert!(before.is_none(), "two queries are put off");
     }
 
-    /// The store has failed: ends the process.
+    /// Reports a fatal store error, which terminates the process.
     pub(super) fn fail(&mut self, error: &StoreError) {
         if !mem::replace(&mut self.failed, true) {
             self.inbox.send(Report::Failed(error.to_string()));
@@ -287,7 +289,7 @@ impl StoreThread {
         self.work_not_before.is_none()
     }
 
-    /// Returns the entries for which there was no room.
+    /// Applies entries, and returns those that have to wait for a flush.
     fn apply(
         &mut self,
         mut entries: VecDeque<Entry>,
@@ -324,7 +326,7 @@ impl StoreThread {
         is_replayed || !self.store.pending_full()
     }
 
-    /// False: only a part of it was applied.
+    /// Returns false if the entry is only partly applied.
     fn apply_one(&mut self, entry: &Entry, batch: &mut Batch) -> Result<bool, StoreError> {
         if is_compaction(entry) {
             // Watchers may still need what the compaction removes.
@@ -362,7 +364,7 @@ impl StoreThread {
         Ok(true)
     }
 
-    /// After a transfer: reports everything about the store anew.
+    /// Reports the store's full state again after a transfer has replaced it.
     fn report_replaced(&mut self) -> Result<(), StoreError> {
         let now = Instant::now();
         let anew = Batch { alarms: true, members: true, accesses: true, replaced: true, ..Batch::default() };
@@ -418,7 +420,7 @@ impl StoreThread {
             Ok(done) => {
                 self.transfer_stuck = false;
                 let is_finished = matches!(done, Some(TransferDone::Finished { .. }));
-                // Reported first: Raft must know that its log begins anew after the last applied entry.
+                // Report this first, so that Raft knows that its log restarts after the last applied entry.
                 done.into_iter().for_each(|done| self.inbox.send(Report::Transfer(done)));
                 if is_finished {
                     self.report_replaced()?;
@@ -439,8 +441,8 @@ impl StoreThread {
         }
     }
 
-    /// Stops before the disk is completely full, because the log and other programs need some room. (The beginning of a
-    /// transfer is exempt, since it may free room.)
+    /// Fails before the disk is completely full, because the WAL and other programs need some space. The start of a
+    /// transfer is exempt, since it may free space.
     fn secure_room_for(&self, job: &TransferJob) -> Result<(), StoreError> {
         match job {
             TransferJob::Store { .. } => {
@@ -473,7 +475,8 @@ impl StoreThread {
         }
     }
 
-    /// Compacted history is removed first, or the copy would keep it. A pin or a full disk may last, so they end the wait.
+    /// Returns whether defragmentation should wait until compacted history is removed, because the copy would otherwise
+    /// keep it. It does not wait if a pin or a full disk blocks the removal, as these can last a long time.
     fn waits_for_removal(&self) -> bool {
         let log_lacks_room = self.room_again_at.is_some() && self.durable < self.store.applied().index;
         let goes_on = self.store.is_removing() && !self.flush.lacks_room() && !log_lacks_room;
@@ -526,7 +529,7 @@ impl StoreThread {
         self.look_at_room();
     }
 
-    /// While puts are refused for lack of room there are no flushes that would notice that there is room again.
+    /// Rechecks a full disk periodically. Puts are rejected while it is full, so no flush would notice new free space.
     fn look_again_at_room(&mut self) {
         let is_due = self.room_again_at.is_some_and(|at| Instant::now() >= at);
         if is_due && !self.flush.is_out() {
@@ -534,7 +537,7 @@ impl StoreThread {
         }
     }
 
-    /// What a compaction has made free in the database is room, too.
+    /// Checks and reports whether the database has enough free space. Pages freed by compaction count as free.
     fn look_at_room(&mut self) {
         match self.store.secure_room_for(2 * self.options.pending_bytes_max) {
             Ok(()) => {
@@ -567,13 +570,13 @@ struct Batch {
     replaced: bool,
 }
 
-/// Is it a compaction? The variant's number in the encoded command tells.
+/// Detects a compaction from the variant number in the encoded command.
 fn is_compaction(entry: &Entry) -> bool {
     const COMPACT: u8 = 3;
     matches!(&entry.payload, Payload::Command { data, .. } if data.get(1) == Some(&COMPACT))
 }
 
-/// Does the outcome refer to places in history? Returns its revision.
+/// Returns the outcome's revision if the outcome refers to records in history, which must then be pinned.
 pub(in crate::member) fn names_places(outcome: &Outcome) -> Option<Revision> {
     match outcome {
         Outcome::Put(put) => put.prev.map(|_| put.revision),

@@ -1,6 +1,7 @@
-//! The log's thread: appends and syncs. All entries that wait go into one batch and one sync.
+//! The WAL thread: appends entries and syncs them. All queued entries go into one batch with one sync.
 //!
-//! Not here: decisions. A write that finds no room is tried again; any other failure ends the process.
+//! This thread makes no decisions. It retries a write that fails on a full disk. Any other error terminates the
+//! process.
 
 use std::{
     mem,
@@ -23,10 +24,10 @@ use super::{
     segment_filler::Filler,
 };
 
-/// What a batch may need in the log besides its entries: its header, whole blocks.
+/// The space that a batch may need beyond its entries, for its header and for padding to whole blocks.
 const MARGIN_BYTES: u64 = 16 << 10;
 
-/// The time until the next attempt after "no room".
+/// The retry delay when the disk is full.
 const LOOK_AGAIN: Duration = Duration::from_millis(300);
 
 pub(in crate::member) enum LogJob {
@@ -35,13 +36,13 @@ pub(in crate::member) enum LogJob {
     Members(Membership),
     /// The store durably has all entries up to here.
     Release(Index),
-    /// A filler is done: there is a new spare segment, or it could not be made.
+    /// The segment filler has finished, successfully or not.
     Filled,
-    /// Asks for a sign of life.
+    /// A ping from the engine, so that the watchdog sees an idle thread as alive.
     Beat,
 }
 
-/// The body of the thread, for a log on any kind of disk.
+/// The body of the WAL thread, boxed so that it does not depend on the `Disk` type.
 pub(in crate::member) type Log = Box<dyn FnOnce(Arc<Mailbox<LogJob>>, Arc<Inbox>, Beat) + Send>;
 
 pub(in crate::member) fn log_of<D: Disk + Send + 'static>(wal: Wal<D>, members: Membership) -> Log {
@@ -129,7 +130,7 @@ impl<D: Disk> LogThread<D> {
             LogJob::Append(append) => self.appends.push(append),
             LogJob::Members(members) => self.members = members,
             LogJob::Release(index) => self.wal.release(index),
-            // This thread may have waited for that filler already, and begun another one.
+            // This thread may already have waited for the filler that sent this job, and started a new one.
             LogJob::Filled if self.filler.as_ref().is_some_and(Filler::is_done) => self.take_segment(),
             LogJob::Filled => {}
             LogJob::Beat => {}
@@ -167,7 +168,8 @@ impl<D: Disk> LogThread<D> {
         }
     }
 
-    /// Another thread fills spare segments. If it has failed, or there was no room, this one finds out why.
+    /// Ensures that the WAL has spare space. Normally a background thread fills spare segments. If that thread failed
+    /// or the disk was full, this thread tries itself, to get the error.
     fn secure_room(&mut self) -> Result<(), WalError> {
         if !self.has_room || mem::take(&mut self.filler_failed) {
             return self.wal.secure_room();
@@ -194,7 +196,7 @@ impl<D: Disk> LogThread<D> {
         Ok(!records.is_empty())
     }
 
-    /// On a full disk, what is to be written stays queued until there is room.
+    /// Handles a WAL error. On a full disk, the appends stay queued until there is free space.
     fn failed(&mut self, error: WalError) {
         match error {
             WalError::Full { .. } => self.set_room(Some(error)),
@@ -212,7 +214,7 @@ impl<D: Disk> LogThread<D> {
         self.has_room = lack.is_none();
         match lack {
             Some(error) => {
-                // On a disk that is almost full, room comes and goes.
+                // Rate-limit the warning, because a nearly full disk can change state often.
                 if let Some(left_out) = self.room_told.may(Instant::now()) {
                     log::warn!("{error}; writing then continues by itself{left_out}");
                 }

@@ -1,10 +1,10 @@
-//! Events for watchers, from the store's thread: with each batch that it applies, those that are being watched; on request, a
-//! slice of history.
+//! Reads watch events on the store thread. Each applied batch is reported together with the events that are being
+//! watched. The watch hub can also request a slice of history.
 //!
-//! Events are sent along for whole revisions only. A revision with too many events is left out: the hub reads it from history,
-//! slice by slice, like all that watchers are late with.
+//! A report includes only whole revisions. A revision with too many events is omitted, and the hub reads it from
+//! history in slices, as it does for slow watchers.
 //!
-//! Not here: who watches (`watches`).
+//! The watchers themselves are tracked in `engine::watches`.
 
 use std::mem;
 
@@ -21,10 +21,10 @@ use super::{
     watch_pins::Kept,
 };
 
-/// The most events that are sent along; watchers read the rest from history. The hub's window holds as much.
+/// The limit on the events in one report. It matches the size of the hub's window. Watchers read the rest from history.
 const NEWS_LIMITS: SliceLimits = SliceLimits { rows: 4096, bytes: 1 << 20 };
 
-/// A slice of history, as small as those of ranges, so that applying never waits long for it.
+/// The size of a history slice. Like a range slice, it is small enough that applying entries never waits long for it.
 const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// One change, and the previous value if a watcher wants it and there was one.
@@ -33,14 +33,14 @@ pub(in crate::member) struct Found {
     pub(in crate::member) prev: Option<RevRecord>,
 }
 
-/// The changes since the last `News`.
+/// The watched events since the previous report.
 pub(in crate::member) struct News {
     pub(in crate::member) events: Vec<Found>,
-    /// `events` has all that is watched up to this revision. If there was too much, history has the rest.
+    /// `events` is complete up to this revision. Any later events must be read from history.
     pub(in crate::member) told: Revision,
 }
 
-/// Knows what is being watched, and up to which revision events were sent along.
+/// Tracks what is being watched, and the revision up to which events have been collected.
 pub(super) struct WatchFeed {
     interest: Interest,
     told: Revision,
@@ -59,7 +59,7 @@ impl WatchFeed {
     /// Collects the events of what was applied. Also called before a compaction, which would remove them.
     pub(in crate::member) fn look(&mut self, store: &Store) -> Result<(), StoreError> {
         let told = mem::replace(&mut self.told, store.revision());
-        // After a cut no more events are collected until those before it are sent: history has the rest.
+        // Once the limit is hit, collect nothing more until the next report. The hub reads the rest from history.
         if told == self.told || self.cut.is_some() {
             return Ok(());
         }
@@ -98,12 +98,13 @@ impl Found {
 struct Reading<'a> {
     store: &'a Store,
     interest: &'a Interest,
-    /// Also reads what is compacted, if it is still there.
+    /// Also read compacted history that has not been removed yet.
     kept: bool,
 }
 
 impl Reading<'_> {
-    /// Reads the watched events from a place on, with previous values, up to about the limits. Returns where it has stopped.
+    /// Reads watched events and their previous values, starting at `from` and up to roughly `limits`. Also returns the
+    /// position at which to continue.
     fn read(&self, from: KeyRev, limits: SliceLimits) -> Result<(Vec<Found>, KeyRev), ReadError> {
         let end = KeyRev { main: self.store.revision().next(), sub: 0 };
         let Some(range) = &self.interest.events else { return Ok((Vec::new(), end)) };
@@ -150,7 +151,7 @@ impl Reading<'_> {
     }
 }
 
-/// Reads one slice of the changes that a watcher with an incomplete message is still owed.
+/// Reads one slice of the remaining events for a watcher that has received only part of a revision.
 #[cfg(feature = "grpc")]
 pub(in crate::member) fn read_owed(
     store: &Store,
@@ -160,16 +161,16 @@ pub(in crate::member) fn read_owed(
     Reading { store, interest, kept: true }.read(from, SLICE)
 }
 
-/// A scan that the hub asks for, as a job for the store. The result goes into the inbox, in order with applied entries.
+/// A history scan requested by the hub. The result goes into the inbox, in order with the reports of applied entries.
 pub(in crate::member) struct ScanQuery(pub(in crate::member) Scan);
 
-/// The result: events and the place where the scan has stopped, or the revision up to which history is compacted.
+/// The result of a scan: the events and the position at which to continue, or the compacted revision as an error.
 pub(in crate::member) type Scanned = Result<(Vec<Found>, KeyRev), Revision>;
 
 impl Query for ScanQuery {
     fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<std::sync::Arc<dyn Answered>> {
         if store_thread.store().receive_mark().is_some() {
-            // The store is between two states, and nothing can be read.
+            // A transfer is replacing the store, so nothing can be read.
             store_thread.put_off(self);
             return None;
         }

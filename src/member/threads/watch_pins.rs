@@ -1,7 +1,8 @@
-//! History that watchers still need stays readable after a compaction: it is pinned when the compaction is applied, until the
-//! hub, which then knows of the compaction, says from which revision on it is still needed.
+//! Keeps history that watchers still need readable after a compaction. All readable history is pinned when the
+//! compaction is applied. Once the hub has learned of the compaction, it reports the oldest revision that it still
+//! needs.
 //!
-//! The pin expires like every other (`pins`): a watcher that does not read in time loses its history.
+//! The pin expires like any other (see `pins`), so a watcher that does not read in time loses its history.
 
 use crate::types::Revision;
 
@@ -15,7 +16,7 @@ pub(in crate::member) struct Kept {
 }
 
 impl StoreThread {
-    /// Called before a compaction, when it is still unknown what watchers need of the history that is readable now.
+    /// Pins all readable history. Called before a compaction, when it is not yet known what watchers need.
     pub(super) fn keep_all(&mut self) {
         let readable = self.store().compacted();
         let kept = self.watch_feed.kept.take();
@@ -24,8 +25,9 @@ impl StoreThread {
         self.watch_feed.kept = Some(kept);
     }
 
-    /// Called with the hub's answer: changes from `owed` on must stay readable, and a watcher reads from `reader` on. Ignored
-    /// if there was another compaction since that the hub does not know of yet.
+    /// Narrows the pin to what the hub needs: changes from `owed` on must stay readable. `reader` is the revision at
+    /// which a watcher is reading. Does nothing if there has been a newer compaction than `heard`, the last one that
+    /// the hub knows of.
     pub(super) fn keep_owed(&mut self, heard: Revision, owed: Option<Revision>, reader: Revision) {
         if heard < self.store().compacted() {
             return;

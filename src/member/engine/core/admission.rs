@@ -1,8 +1,8 @@
-//! Admission: the leader checks a new member just before it appends the change, because what the requester checked earlier may
-//! have changed meanwhile, and other members admit boards at the same time.
+//! The leader's checks on a new member, made just before it appends the membership change. The requester's earlier
+//! checks may be out of date, because other members can admit boards concurrently.
 //!
-//! Membership changes are made one at a time, and a row counts from the moment its entry is appended (`MemberTable::newest`), so
-//! nothing comes between this check and the log. Raft's own refusals are not checked here.
+//! Nothing can slip in between this check and the append: membership changes happen one at a time, and a row counts as
+//! soon as its entry is appended (`MemberTable::newest`). Raft makes its own checks separately.
 
 use crate::{
     raft::{Envelope, Message, Refusal},
@@ -13,7 +13,7 @@ use crate::{
 use super::{Core, autopilot};
 
 impl Core {
-    /// The answer to a change that another member has forwarded and that does not fit.
+    /// Returns the rejection to send if `message` is a forwarded membership change that fails the checks.
     pub(super) fn turned_away(&self, message: &PeerMessage) -> Option<PeerMessage> {
         let PeerMessage::Raft(envelope) = message else { return None };
         let Message::ChangeMembers { id, change, info } = &envelope.message else { return None };
@@ -22,18 +22,18 @@ impl Core {
             return None;
         }
         let reason = self.misfit(*change, info)?;
-        // The refusal is certain: if an earlier copy had been accepted, the new member would be in the table, and the change
-        // would fit.
+        // The rejection is certain. If an earlier copy of the request had been accepted, the new member would be in the
+        // table, and the change would pass the checks.
         let refuse = Message::Refuse { id: *id, reason, is_certain: true };
         let answer = Envelope { from: node.id(), to: envelope.from, term: node.term(), message: refuse };
         Some(PeerMessage::Raft(answer))
     }
 
-    /// `None`: the change fits, or this member is not the one to decide.
+    /// Returns the reason to reject the change. Returns `None` if it is acceptable, or if this member does not decide.
     pub(super) fn misfit(&self, change: MembershipChange, info: &[u8]) -> Option<Refusal> {
         let (MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id)) = change else { return None };
         let membership = self.membership();
-        // Members of the first level do not know these refusals.
+        // Members at feature level 1 do not understand these rejections.
         let is_known = self.member_table.cluster.level >= autopilot::LEVEL;
         if !is_known || !self.is_leader() || membership.contains(id) || membership.removed.contains(&id) {
             return None;
@@ -48,7 +48,7 @@ impl Core {
         if !row.key.is_empty() && others().any(|(_, other)| other.key == row.key) {
             return Some(Refusal::MemberExists);
         }
-        // A board that brings a key and a name may have the URL that another member had.
+        // A board that joins with a key and a name may reuse another member's URL.
         if row.name.is_empty() {
             let is_there = |url| row.peer_urls.contains(url);
             return others()
@@ -60,8 +60,8 @@ impl Core {
             .then_some(Refusal::NameTaken)
     }
 
-    /// A board that comes back without its data gets its own name again. A member that has just joined keeps its name although
-    /// the leader has not heard from it yet.
+    /// Returns whether the new member may take the name of member `id`. A board that returns without its data gets its
+    /// old name back. A member that has just joined keeps its name, even if the leader has not heard from it yet.
     fn gives_way(&self, id: NodeId, old: &MemberRow, new: &MemberRow) -> bool {
         let node = self.replica.node();
         let is_same = !old.board.is_empty() && old.board == new.board;

@@ -1,12 +1,12 @@
-//! Alarms: raises and lifts them, and explains them to operators.
+//! Raises and clears alarms, and explains them to operators.
 //!
 //! ```text
-//!   no room for pending changes, and the member is needed  --> Activate     `Node::overfilled`: by the leader, or by the member itself
-//!   room again                                             --> Deactivate   by the member, since only it knows
-//!   the others go on without it, or it was removed         --> Deactivate   by the leader
+//!   a needed member has no space to flush  --> Activate     by the leader or the member (`Node::overfilled`)
+//!   it has free space again                --> Deactivate   by the member, since only it knows
+//!   it is no longer needed, or was removed --> Deactivate   by the leader
 //! ```
 //!
-//! An alarm takes effect only once it is in the log, so all members refuse the same writes.
+//! An alarm takes effect only once it is in the Raft log, so all members reject the same writes.
 
 use crate::{
     rpc::{
@@ -20,7 +20,7 @@ use super::Core;
 use crate::member::threads::reports::AppliedReport;
 
 impl Core {
-    /// Proposes the next change of alarms, if one is due. The others follow once it is applied.
+    /// Proposes the next alarm change, if one is due. Further changes wait until that one is applied.
     pub(super) fn tend_alarms(&mut self) {
         if self.own_alarm.is_asked {
             return;
@@ -50,7 +50,7 @@ impl Core {
         over.map(|(id, kind)| change(AlarmAction::Deactivate, *id, *kind))
     }
 
-    /// Raises the alarm when the store has reached its quota, and logs once what helps.
+    /// Raises the NOSPACE alarm because the store has reached its quota, and logs the fix once.
     pub(in crate::member) fn raise_quota_alarm(&mut self) {
         if self.own_alarm.is_asked || self.has_own_alarm() {
             return;
@@ -68,8 +68,9 @@ impl Core {
         self.propose_own(&Command::Alarm(AlarmRequest { action: AlarmAction::Activate, member, kind }));
     }
 
-    /// Takes over an alarm that was raised for an earlier process of this member. Its reason (quota or lack of room) is not stored: if
-    /// the store is far from its quota, the reason was room, and this member lifts the alarm once there is some.
+    /// Adopts an alarm that was raised before this member restarted. The cause (quota or full disk) is not stored. If
+    /// the store is well below its quota, the cause was a full disk, and this member clears the alarm once it has free
+    /// space.
     pub(in crate::member) fn take_over_alarm(&mut self) {
         self.own_alarm.is_for_room |= self.has_own_alarm() && !self.quota.is_nearly_used_up();
     }
@@ -98,7 +99,7 @@ impl Core {
         }
     }
 
-    /// Includes the alarms that the leader cannot commit, because the full disks block all writes.
+    /// The active alarms, including those that the leader cannot commit because full disks block all writes.
     pub(in crate::member) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
         let node = self.replica.node();
         let blocking = node.overfilled().into_iter().filter(|_| node.is_blocked_by_full_disk());
@@ -134,7 +135,7 @@ impl Core {
 
     pub(super) fn who(&self, member: NodeId) -> String {
         let name = match self.member_table.row(member) {
-            // It publishes its own name soon after its start.
+            // This member may not have published its name yet.
             _ if member == self.me() => &self.options.name,
             row => row.map_or("", |row| &row.name),
         };

@@ -1,5 +1,6 @@
-//! Autopilot at work: once a second the leader looks at the members and proposes the one change that is due. While boards that
-//! found the cluster are missing, the cluster accepts no writes.
+//! Runs autopilot: once a second, the leader checks the members and proposes at most one membership change.
+//!
+//! This module also tracks cluster formation. The cluster accepts no writes until all founding boards have joined.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,16 +19,16 @@ use crate::{
 
 use super::{Append, Core, Waiter, is_due};
 
-/// Boards fail more slowly than this, and each look costs CPU time.
+/// How often the leader checks the members. Boards fail on longer timescales, and each check costs CPU time.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Used as long as the cluster has no setting of its own.
+/// The default for the cluster setting `replace_after_s`.
 pub(in crate::member) const REPLACE_AFTER_S: u32 = 600;
 
 /// The feature level that introduced autopilot.
 pub(in crate::member) const LEVEL: u32 = 2;
 
-/// A learner that could not be given the CA key for this long becomes a voter without it: its vote matters more than the key.
+/// If a learner cannot be given the CA key for this long, it is promoted anyway. Its vote matters more than the key.
 const KEY_PATIENCE: Duration = Duration::from_secs(60);
 
 /// This member's state for autopilot.
@@ -40,18 +41,19 @@ pub(super) struct Pilot {
     looked_at: Option<Instant>,
     /// The first voters are being chosen, and no client uses the cluster yet.
     is_founding: bool,
+    /// The reason for each member's role, as shown to operators.
     whys: Vec<(NodeId, String)>,
     /// This board has the CA key and can send it to others.
     gives_key: bool,
-    /// The members that have the CA key, as far as this board was told.
+    /// The members that are known to have the CA key.
     has_key: BTreeSet<NodeId>,
     /// The learners that must have the CA key before they become voters.
     keyless: Vec<NodeId>,
-    /// Since when each of them has lacked it, in this term.
+    /// When each of those learners was first seen without the key in this term.
     keyless_since: BTreeMap<NodeId, Instant>,
-    /// Different boards that report equal hardware. Their rows drop the mark once that is in the log.
+    /// Different boards that report the same hardware id. The leader proposes to clear the id in their rows.
     distinct: Vec<NodeId>,
-    /// This board was a voter at the last look.
+    /// This board was a voter at the previous tick.
     was_voter: bool,
     /// Why this board is being demoted.
     demoted_because: String,
@@ -60,7 +62,8 @@ pub(super) struct Pilot {
 }
 
 impl Pilot {
-    /// `was_voter`: the role that the disk holds, since the log may bring newer changes before the first tick.
+    /// `was_voter` is the role stored on disk. The caller passes it because the log may change the role before the
+    /// first tick.
     pub(super) fn new(was_voter: bool) -> Pilot {
         Pilot { was_voter, ..Pilot::default() }
     }
@@ -69,7 +72,7 @@ impl Pilot {
         is_due(self.looked_at, LOOK_EVERY, now)
     }
 
-    /// A leader starts afresh in each term.
+    /// Resets the leader's state whenever the term changes.
     fn leads_in(&mut self, term: Option<Term>, now: Instant) {
         if self.term != term {
             (self.term, self.term_since) = (term, Some(now));
@@ -100,13 +103,13 @@ impl Core {
         }
     }
 
-    /// This member leads a cluster that chooses its voters by itself.
+    /// Returns whether this member is the leader and autopilot is enabled.
     fn chooses_voters(&self) -> bool {
         self.is_leader() && self.member_table.cluster.voters_max > 0
     }
 
-    /// Is it time to look which peers are connected? A leader that chooses voters does not need it: it knows from their
-    /// answers.
+    /// Returns whether it is time to check which peers are connected. A leader that runs autopilot skips this check,
+    /// because it can tell from the peers' responses.
     pub(in crate::member) fn wants_links(&self) -> bool {
         !self.chooses_voters() && self.has_others() && self.autopilot.is_due(Instant::now())
     }
@@ -155,18 +158,18 @@ impl Core {
         self.peer_table_is_old = true;
     }
 
-    /// The members to which this leader is to send the CA key.
+    /// The members to which this leader must send the CA key.
     pub(in crate::member) fn keyless(&self) -> &[NodeId] {
         if self.is_leader() { &self.autopilot.keyless } else { &[] }
     }
 
-    /// Records whether the member has the key now. One that has not goes to the end of the queue.
+    /// Records whether the member now has the CA key. If it does not, it moves to the end of the queue.
     pub(in crate::member) fn note_key(&mut self, id: NodeId, has_key: bool) {
         if has_key {
             self.autopilot.has_key.insert(id);
             self.autopilot.keyless.retain(|keyless| *keyless != id);
             self.peer_table_is_old = true;
-            // Autopilot may have waited for this: look again at the next tick.
+            // Autopilot may have been waiting for the key, so check again at the next tick.
             self.autopilot.looked_at = None;
         } else if let Some(place) = self.autopilot.keyless.iter().position(|keyless| *keyless == id) {
             let id = self.autopilot.keyless.remove(place);
@@ -178,7 +181,7 @@ impl Core {
         self.autopilot.gives_key = gives_key;
     }
 
-    /// The member has the key, or waiting for it any longer is of no use.
+    /// Returns whether the member has the CA key, or there is no point in waiting for it any longer.
     fn has_key(&self, id: NodeId, now: Instant) -> bool {
         let autopilot = &self.autopilot;
         let is_late = |since: &Instant| now.saturating_duration_since(*since) >= KEY_PATIENCE;
@@ -199,7 +202,7 @@ impl Core {
         self.autopilot.distinct = distinct;
     }
 
-    /// Something that autopilot waited for has happened: look again at the next tick.
+    /// Makes autopilot check the members at the next tick, because something it was waiting for has happened.
     pub(super) fn look_again(&mut self) {
         self.autopilot.looked_at = None;
     }
@@ -245,11 +248,11 @@ impl Core {
         self.submit(Waiter::Autopilot(step, why), |request| Event::ChangeMembers { request, change, info });
     }
 
-    /// A change that was refused is considered again at the next look, a second later.
+    /// Handles the result of a proposed change. A rejected change is reconsidered at the next check, a second later.
     pub(super) fn answer_step(&mut self, step: Step, why: &str, answer: &Answer) {
         if matches!(answer, Answer::Applied(_) | Answer::Refused(Error::MembershipBusy)) {
-            // The next change may be due at once, so that an even number of voters does not last. A learner that had a source is
-            // ready after a round trip.
+            // Check again at the next tick, so that an even number of voters does not last. A learner that received its
+            // entries through a relay is ready after one round trip.
             self.autopilot.looked_at = None;
         }
         let id = step.change().node();
@@ -263,8 +266,8 @@ impl Core {
         }
     }
 
-    /// Logs that this board is no longer a voter. A store that the leader has sent may bring that change too, without its
-    /// reason.
+    /// Logs a warning if this board is no longer a voter. If the demotion arrived with a store transfer from the
+    /// leader, its reason is unknown.
     fn tell_own_role(&mut self) {
         if self.autopilot.was_voter && self.is_learner(self.me()) {
             let why = match &*self.autopilot.demoted_because {
@@ -288,19 +291,19 @@ impl Core {
         }
     }
 
-    /// A member that has not answered the leader for this long counts as unreachable (`Node::hears`).
+    /// A member that has not responded to the leader for this long counts as unreachable (`Node::hears`).
     fn silence_max(&self) -> Duration {
         self.options.election * 2
     }
 
-    /// This member leads for so short a time that the others may still answer.
+    /// Returns whether this member became the leader so recently that the others may not have responded yet.
     pub(in crate::member) fn leads_newly(&self) -> bool {
         let is_noticed = self.autopilot.term == self.leader_term();
         let is_recent = self.autopilot.term_since.is_some_and(|since| since.elapsed() < self.silence_max());
         self.is_leader() && (!is_noticed || is_recent)
     }
 
-    /// The reason for each member's role. `None`: this member does not lead.
+    /// The reason for each member's role, or `None` if this member is not the leader.
     pub(in crate::member) fn whys(&self) -> Option<Vec<(NodeId, String)>> {
         let (note, is_new) = (self.founding_note(), self.leads_newly());
         let why = |(id, why): &(NodeId, String)| {
@@ -313,13 +316,14 @@ impl Core {
         self.is_leader().then(|| self.autopilot.whys.iter().map(why).collect())
     }
 
-    /// How many founding boards the cluster waits for.
+    /// A status message that says how many founding boards are still missing.
     pub(super) fn founding_note(&self) -> Option<String> {
         let awaited = self.awaited_boards().filter(|(missing, size)| (1..=*size).contains(missing));
         awaited.map(|(missing, size)| format!("{WAITING_FOR}{missing} more of {size} boards"))
     }
 
-    /// The settings that a board brings that founds a cluster alone, until the cluster has its own.
+    /// The autopilot settings of a board that founds a cluster alone. Returns `None` once the cluster has stored its
+    /// own.
     pub(in crate::member) fn founding(&self) -> Option<AutopilotChange> {
         self.options.autopilot.filter(|_| self.member_table.cluster.voters_max == 0 && self.is_alone())
     }
@@ -341,8 +345,8 @@ impl Core {
         (forming > 0 && self.boards_count() >= forming).then_some(Command::Autopilot(change))
     }
 
-    /// Counts the boards that have served: an admitted board may never come, or come again as another member. Two members with
-    /// one hardware mark count as two boards only while both are connected.
+    /// Counts the boards that have served. Being admitted is not enough, because a board may never start, or may return
+    /// as a different member. Two members with the same hardware id count as two boards only while both are connected.
     fn boards_count(&self) -> u32 {
         let (node, mut boards) = (self.replica.node(), BTreeMap::<Bytes, u32>::new());
         let mut unknown = 0;
@@ -358,7 +362,7 @@ impl Core {
         unknown + boards.into_values().map(|there| there.max(1)).sum::<u32>()
     }
 
-    /// How many boards are missing, and how many found the cluster. `None`: it is founded.
+    /// The number of missing founding boards, and their total number. Returns `None` once the cluster has formed.
     pub(in crate::member) fn awaited_boards(&self) -> Option<(u32, u32)> {
         let size = match self.founding() {
             Some(change) => change.forming.unwrap_or(0),

@@ -1,11 +1,13 @@
-//! The member's own row and the cluster's settings: kept in the store, so that every member has the same.
+//! Keeps this member's row and the cluster settings up to date. They are kept in the store, so all members agree on
+//! them.
 //!
 //! ```text
-//!   this member's name, client URLs, level   --> Publish        whenever the member table says something else
-//!   since when a founder is a voter          --> Amend          if the table does not say it
-//!   leader: the timeouts, if there are none  --> UpdateCluster  the first board's; later boards adopt them
-//!   leader: what all members' builds support --> UpdateCluster  the level, raised once all have published it
-//!   leader: settings of a founder, their end --> Autopilot      once alone, and once all founding boards have joined
+//!   this member's name, client URLs, level  --> Publish        whenever the member table differs
+//!   the time a founder became a voter       --> Amend          if the table lacks it
+//!   leader: the timeouts, if none are set   --> UpdateCluster  the first board's; later boards adopt them
+//!   leader: the common feature level        --> UpdateCluster  raised once all members have published it
+//!   leader: the founder's settings          --> Autopilot      while it is alone
+//!   leader: the end of cluster formation    --> Autopilot      once all founding boards have joined
 //! ```
 
 use std::time::{Duration, Instant};
@@ -23,11 +25,11 @@ use crate::member::{
 
 use super::{Core, is_due};
 
-/// A proposal that failed is made again after this time.
+/// The retry delay for a failed proposal.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 impl Core {
-    /// One proposal at a time; the next is made when that one is applied.
+    /// Proposes the next update, if any. Further updates wait until that one is applied.
     pub(super) fn keep_cluster(&mut self, now: Instant) {
         let can_propose = self.leader().is_some() && !self.replica.node().is_catching_up();
         if !can_propose || !is_due(self.published.asked_at, AGAIN_AFTER, now) {
@@ -48,13 +50,13 @@ impl Core {
         self.membership().members().all(|id| self.member_table.row(id).is_some_and(serves))
     }
 
-    /// Takes over those with which this member starts, without a word.
+    /// Sets the client URLs at startup, without logging a change.
     pub(in crate::member) fn begin_client_urls(&mut self, told: &[String]) {
         let known = self.own_row().map_or(&[][..], |row| &row.client_urls);
         self.options.client_urls = client_urls::at_start(told, known);
     }
 
-    /// Changes them, and has them published.
+    /// Changes the client URLs and schedules their publication.
     pub(in crate::member) fn publish_client_urls(&mut self, urls: Vec<String>) {
         if self.options.client_urls != urls {
             log::info!("client URLs of this board, as published to the cluster: {}", urls.join(", "));
@@ -63,7 +65,7 @@ impl Core {
         }
     }
 
-    /// Changes this member's name, and has it published.
+    /// Changes this member's name and schedules its publication.
     pub(in crate::member) fn publish_name(&mut self, name: String) {
         self.options.name = name;
         self.published.asked_at = None;
@@ -89,8 +91,8 @@ impl Core {
         self.own_date(row)
     }
 
-    /// A founder has been a voter since it founded its cluster, unless the table says otherwise. The date is only needed where
-    /// the cluster chooses its voters.
+    /// Records the founding time as the time this founder became a voter, unless its row already has a time. Only
+    /// autopilot needs this time.
     fn own_date(&self, row: &MemberRow) -> Option<Command> {
         let (me, founded_s) = (self.me(), self.identity.founded_s);
         let is_asked = self.member_table.cluster.voters_max > 0 && row.since_s == 0;
@@ -115,8 +117,8 @@ impl Core {
         self.autopilot_news()
     }
 
-    /// Each leader proposes it once: by it tests of upgrades see that a new kind of entry is used as soon as all members
-    /// support it.
+    /// Each leader proposes `Probe` once. Upgrade tests use it to verify that a new kind of entry is used as soon as
+    /// all members support it.
     #[cfg(feature = "testing")]
     fn probe(&mut self) -> Option<Command> {
         let is_due = self.is_leader() && !self.published.probed && self.is_known_to_all(&Command::Probe);
@@ -124,15 +126,15 @@ impl Core {
         is_due.then_some(Command::Probe)
     }
 
-    /// Do all members' builds support this kind of command? Until the cluster has a level, they support the first.
+    /// Returns whether all members support this command. A cluster without a feature level is treated as level 1.
     pub(in crate::member) fn is_known_to_all(&self, command: &Command) -> bool {
         command.level() <= self.member_table.cluster.level.max(1)
     }
 
     /// Called when rows of the member table may have changed.
     ///
-    /// Errors: the cluster uses a level that this build does not support. An older build has replaced the one that published
-    /// this member's level.
+    /// Fails if the cluster uses a feature level that this version does not support. That happens if this member was
+    /// downgraded after it published its level.
     pub(in crate::member) fn member_table_changed(&mut self) -> Result<(), Failure> {
         self.peer_table_is_old = true;
         self.accesses.wake();

@@ -1,4 +1,5 @@
-//! What happens when the members' data differs: an alarm, and the member that differs from the majority refuses all requests.
+//! Handles a checksum mismatch between members. It raises the CORRUPT alarm, and a member that differs from the
+//! majority rejects all requests.
 
 use crate::{
     replica::{DigestOf, PeerMessage},
@@ -18,12 +19,13 @@ impl Core {
         self.keys_to_check = Some(revision);
     }
 
-    /// Called when the alarms may have changed. An alarm about this member outlives its process, until an operator ends it.
+    /// Called when the alarms may have changed. An alarm about this member survives restarts until an operator clears
+    /// it.
     pub(in crate::member) fn heed_corruption(&mut self, alarms_before: &[(NodeId, AlarmKind)]) {
         let own = (self.me(), AlarmKind::Corrupt);
         match (alarms_before.contains(&own), self.alarms.contains(&own)) {
             (true, false) => self.is_corrupt = false,
-            // A member that is alone has the only copy there is, and goes on.
+            // A sole member has the only copy of the data, so it keeps serving.
             (false, true) if self.has_others() && !self.is_corrupt => {
                 log::error!(
                     "this member refuses all requests: its data differs from the other members' data, as the alarm CORRUPT says"
@@ -34,7 +36,7 @@ impl Core {
         }
     }
 
-    /// Compares this member's checksum with the voters'. Only theirs count, so only they send one.
+    /// Compares this member's checksum with the voters' checksums. Only voters send theirs, because no others count.
     pub(in crate::member) fn digested(&mut self, of: DigestOf, hash: u32) {
         let from = self.me();
         let votes = self.is_voter(from);

@@ -1,4 +1,4 @@
-//! Decides whether this member is current, and collects its conditions.
+//! Decides whether this member's data is up to date, and collects its conditions (problems reported to operators).
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(15);
 /// A good SD card syncs in under 20 ms.
 const SLOW_SYNC: Duration = Duration::from_millis(250);
 
-/// The disk is slow once slow syncs outnumber fast ones by this much. A single pause, which every card has, changes nothing.
+/// The disk counts as slow once slow syncs outnumber fast ones by this much. Every SD card pauses occasionally, so a
+/// single slow sync is ignored.
 const SLOW_SCORE: u32 = 4;
 
 /// An idle board does not sync, so its last measurement expires.
@@ -33,7 +34,7 @@ const FORMER_PEERS_MAX: usize = 16;
 pub(in crate::member) struct Health {
     /// Conditions that other components have reported, by code.
     pub(in crate::member) reported: BTreeMap<String, Condition>,
-    /// The applied index or the number of received records, and since when the next one has been due.
+    /// The stall detector: the applied index or the number of records received, and when that value last changed.
     waiting: Option<(u64, Instant)>,
     is_stalled: bool,
     slow_score: u32,

@@ -1,7 +1,7 @@
-//! The core: what the engine knows and does in one turn. Events go to the replica, its effects to the threads, its answers to
-//! the requests that wait for them.
+//! `Core`: the engine's state, and the work of one turn of the event loop. It feeds events to the replica, queues the
+//! replica's effects for the threads, and delivers its results to the waiting requests.
 //!
-//! Not here: tasks, wakers, threads. `upkeep` has what is done without a request.
+//! `event_loop` owns the tasks, wakers and threads. `upkeep` contains the background work that no request triggers.
 
 mod admission;
 mod alarms;
@@ -71,14 +71,14 @@ use super::{
     watches::Watches,
 };
 
-/// What waits for an answer of the replica.
+/// The recipient of the replica's result for a request.
 enum Waiter {
     Proposal(Proposer),
     Read(Box<dyn Query>),
     Lease(Command, Option<ResultSlot<()>>),
-    /// The lessor's question whether it may lead.
+    /// The read that confirms leadership before the lessor is promoted.
     Lead,
-    /// A change of the members that autopilot has proposed, and its reason.
+    /// A membership change that autopilot has proposed, and its reason.
     Autopilot(Step, String),
     Done(ResultSlot<()>),
 }
@@ -92,7 +92,7 @@ pub(in crate::member) struct Core {
     pub(in crate::member) watches: Watches,
     pub(in crate::member) leases: Leases,
     own_alarm: OwnAlarm,
-    /// Leader: the members that get no entries, because their disks are nearly full.
+    /// On the leader: the members that are sent no entries because their disks are nearly full.
     spared: BTreeSet<NodeId>,
     pub(in crate::member) positions: Positions,
     compactor: Option<Compactor>,
@@ -104,14 +104,14 @@ pub(in crate::member) struct Core {
     identity: Identity,
     pub(in crate::member) member_table: MemberTable,
     pub(in crate::member) accesses: Accesses,
-    /// Members whose process has ended and that have not connected since.
+    /// Members whose process has exited and that have not reconnected since.
     gone: BTreeSet<NodeId>,
-    /// The peers' table of members has to be updated.
+    /// The `peer` module's member table needs an update.
     peer_table_is_old: bool,
-    /// With the name, client URLs and timeouts that apply now.
+    /// The options, updated with the current name, client URLs and timeouts.
     pub(in crate::member) options: Options,
     published: Published,
-    /// Pins the history that the report under way names.
+    /// Pins the history that the `AppliedReport` being processed refers to.
     pin: Option<Rc<Pin>>,
     timings: Timings,
     known_leader: Option<NodeId>,
@@ -126,13 +126,13 @@ pub(in crate::member) struct Core {
     advice: Advice,
     advised_at: Option<Instant>,
     notices: storage::Notices,
-    /// This board's storage had gone back in time and has all data again: the list of starts on disk is to begin anew.
+    /// This board's storage had been rolled back and has now caught up, so the list of starts on disk must be reset.
     pub(super) is_whole_again: bool,
     /// This member's data differs from the majority's, so it refuses all requests.
     pub(in crate::member) is_corrupt: bool,
     /// The revision at which the members' keys are to be compared, after a compaction.
     pub(super) keys_to_check: Option<Revision>,
-    /// This member was removed: since when it knows, and the message with which it ends.
+    /// Set if this member was removed: when it found out, and the error that it will exit with.
     leaving: Option<(Instant, Failure)>,
     started_at: Instant,
     last_beat: Instant,
@@ -140,7 +140,7 @@ pub(in crate::member) struct Core {
     last_look: Instant,
 }
 
-/// How far the log and the store of this member are.
+/// This member's progress through the Raft log.
 pub(in crate::member) struct Positions {
     /// The end of the log at the start.
     pub(in crate::member) replay_until: Index,
@@ -151,23 +151,23 @@ pub(in crate::member) struct Positions {
     pub(super) durable_told: Index,
 }
 
-/// Requests under way, and those that wait for room in the store.
+/// Requests that are in progress or held back.
 #[derive(Default)]
 struct Requests {
     waiting: HashMap<RequestId, Waiter>,
     last: u64,
-    /// Proposals that wait for room in the store.
+    /// Proposals that are waiting until the store can accept more pending changes.
     held_back: VecDeque<Ask>,
 }
 
-/// What has come since the last turn.
+/// Input that has arrived since the previous turn.
 #[derive(Default)]
 pub(in crate::member) struct Received {
     pub(in crate::member) reports: Vec<Report>,
     pub(super) peer_events: Vec<PeerEvent>,
 }
 
-/// What leaves at the end of the turn.
+/// Jobs and messages to dispatch at the end of the turn.
 #[derive(Default)]
 pub(in crate::member) struct Outbox {
     pub(super) to_log: Vec<LogJob>,
@@ -175,7 +175,7 @@ pub(in crate::member) struct Outbox {
     pub(super) to_peers: Vec<PeerMessage>,
 }
 
-/// When this member last told the cluster about itself.
+/// Tracks the proposals that publish this member's row and the cluster settings.
 #[derive(Default)]
 struct Published {
     /// When this member last proposed a change of its row or of the cluster's settings.
@@ -186,26 +186,26 @@ struct Published {
     probed: bool,
 }
 
-/// The alarms that this member raises and lifts.
+/// The state of the alarms that this member raises and clears.
 #[derive(Default)]
 struct OwnAlarm {
     /// A change of an alarm has been proposed and is not applied yet.
     is_asked: bool,
-    /// This member's alarm is about lack of room, not about its quota.
+    /// This member's alarm was caused by a full disk, not by its quota.
     is_for_room: bool,
 }
 
-/// How long the parts of a request took, to name what is slow.
+/// The durations of the phases of a request, for the slow request warning.
 struct Timings {
     applied: (Instant, Duration),
     last_sync: Duration,
     log: RateLimit,
 }
 
-/// By then a flush has given room to the log, if it can.
+/// How long to wait for a flush to free WAL space before rejecting proposals.
 const FLUSH_HELPS: Duration = Duration::from_secs(2);
 
-/// An idle thread is asked for a sign of life this often.
+/// How often an idle thread is pinged, so that the watchdog can tell that it is alive.
 pub const PULSE_EVERY: Duration = Duration::from_secs(5);
 
 /// A cluster with one voter need not wait for an election timeout: no other member can be elected.
@@ -224,7 +224,7 @@ pub(super) fn begin_first_election(replica: &mut Replica, options: &Options) -> 
     effects
 }
 
-/// Is it time again for something that was last done at `last`?
+/// Returns whether `every` has elapsed since `last`, or there is no `last`.
 fn is_due(last: Option<Instant>, every: Duration, now: Instant) -> bool {
     last.is_none_or(|at| now.saturating_duration_since(at) >= every)
 }
@@ -321,7 +321,7 @@ impl Core {
         self.member_table.row(self.me())
     }
 
-    /// The members according to the log, also those whose addition is not committed yet.
+    /// The membership according to the Raft log, including changes that are not committed yet.
     pub(in crate::member) fn membership(&self) -> &Membership {
         self.replica.node().membership()
     }
@@ -369,8 +369,10 @@ impl Core {
         Ok(())
     }
 
-    /// The index that is applied, and the one that must be applied before this member answers reads: it never shows less than
-    /// it did before the start. `None`: it is reached. (A member that is receiving a store answers by that store.)
+    /// While the log is being replayed, returns the applied index and the index that must be applied before reads are
+    /// served. Waiting ensures that the member never serves older data than it did before the restart.
+    ///
+    /// Returns `None` once replay is complete, or while the member is receiving a store, which replaces its data.
     pub(in crate::member) fn replaying(&self) -> Option<(Index, Index)> {
         let is_behind =
             self.positions.applied < self.positions.serves_from && !self.replica.node().is_catching_up();
@@ -445,10 +447,13 @@ impl Core {
         }
     }
 
-    /// This member is the only one, so it has applied all that was ever acknowledged: no other member could have acknowledged
-    /// anything, and once an entry of this term is applied, so is all of earlier terms. So a read need not wait for entries
-    /// that are committed but cannot be applied while the card is full. (A removed member may have acknowledged what came
-    /// before its removal: its row is there until the removal is applied.)
+    /// Returns whether linearizable reads can skip Raft because this is the only member. Reads then need not wait for
+    /// committed entries that cannot be applied while the disk is full.
+    ///
+    /// This is safe because a sole member has applied every acknowledged write. No other member could have acknowledged
+    /// one, and once an entry of the current term is applied, so are all entries of earlier terms. A removed member may
+    /// have acknowledged writes before its removal, so its row must be gone too, which happens when the removal is
+    /// applied.
     fn answers_alone(&self) -> bool {
         let node = self.replica.node();
         self.is_alone()
@@ -457,7 +462,7 @@ impl Core {
             && node.term_at(node.applied_index()) == Some(node.term())
     }
 
-    /// Keeps a write back until the flush has made room.
+    /// Queues a write until a flush has reduced the pending changes.
     fn hold_back(&mut self, ask: Ask) {
         if self.requests.held_back.len() >= self.options.requests_max {
             refuse(ask);
@@ -466,7 +471,7 @@ impl Core {
         }
     }
 
-    /// Gives the replica a request. Its answer goes to the waiter.
+    /// Submits a request to the replica. The result goes to `waiter`.
     fn submit(&mut self, waiter: Waiter, event: impl FnOnce(RequestId) -> Event) {
         self.requests.last += 1;
         let request = RequestId(self.requests.last);
@@ -520,8 +525,9 @@ impl Core {
         Ok(())
     }
 
-    /// The log says that it lacks room before it has used up its segments. It can use one again once the database has its entries: on a full
-    /// disk there is no other room for deletes. So proposals are refused only if that does not help soon.
+    /// The WAL reports low space before it has used up its segments. It can reuse a segment once the database has that
+    /// segment's entries, and on a full disk this is the only way to make space for deletes. So this starts a flush,
+    /// and proposals are rejected only if the flush does not help within `FLUSH_HELPS`.
     fn set_log_room(&mut self, room: bool) {
         if room {
             self.log_lacks_since = None;
@@ -583,7 +589,7 @@ impl Core {
         self.accesses.update(stored, ours);
     }
 
-    /// The last jobs for the log, when this member stops.
+    /// The final jobs for the WAL thread at shutdown.
     pub(super) fn end_log(&mut self) -> Vec<LogJob> {
         let mark = self.replica.end();
         mark.into_iter().for_each(|effect| self.carry_out(effect));
@@ -619,7 +625,7 @@ impl Core {
         }
     }
 
-    /// Tells the store how far the log is durable: it flushes only entries that this board's log has.
+    /// Tells the store thread how far the WAL is durable. The store flushes only entries that this board's WAL has.
     fn tell_durable(&mut self) {
         let durable = self.replica.node().durable();
         if durable != self.positions.durable_told {
@@ -665,7 +671,7 @@ impl Core {
         }
     }
 
-    /// Counts a slow request. `None`: it was not slow, or the rate limit of the log is reached.
+    /// Counts the request if it was slow. Returns `Some` if it should be logged, which is subject to a rate limit.
     pub(in crate::member) fn is_to_be_named(&mut self, took: Duration) -> Option<LeftOut> {
         if took < self.options.slow_request {
             return None;
@@ -713,7 +719,7 @@ fn refuse(ask: Ask) {
     }
 }
 
-/// Every board logs this, so that it cannot be done in secret.
+/// Logs a change of root's password. Every board logs it, so that it cannot go unnoticed.
 fn tell_of_root(before: &AuthState, now: &AuthState) {
     let password = |state: &AuthState| state.users.get(ROOT).map(|user| user.password.clone());
     if password(before).is_some_and(|old| password(now).is_some_and(|new| new != old)) {

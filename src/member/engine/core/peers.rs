@@ -1,4 +1,4 @@
-//! Events from peers, and the table of members that peers are given.
+//! Handles events from peer connections, and builds the member table for the `peer` module.
 
 use std::{
     mem,
@@ -14,7 +14,7 @@ use crate::{
 use super::Core;
 use crate::member::engine::event_loop::Failure;
 
-/// As long as etcd waits: ten times its heartbeat of 100 ms.
+/// How long a removed member waits before it exits. etcd waits equally long: ten heartbeats of 100 ms.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 impl Core {
@@ -25,7 +25,7 @@ impl Core {
                 PeerEvent::Received(PeerMessage::Digest { from, of, hash, .. }) => {
                     self.hear_digest(of, from, hash);
                 }
-                // All other replies have gone to the tasks that wait for them.
+                // Responses to requests have already gone to their tasks. Only unsolicited reports arrive here.
                 PeerEvent::Received(PeerMessage::Reply { from, reply, .. }) => {
                     if let Reply::Roles(cuts) = reply {
                         self.hear_unasked(from, cuts);
@@ -69,20 +69,23 @@ impl Core {
         self.leaving.get_or_insert_with(|| (Instant::now(), Failure::lasting(why)));
     }
 
-    /// Handles a member that does not accept this board as one of its cluster. It happens when a board founded its cluster
-    /// alone, others joined, it lost its disk, and it is started as at first: it founds a cluster with the same ids anew, and
-    /// does not know the others. Since it asks no other board, they have to tell it, and it must end before it accepts writes
-    /// in the name of their cluster.
+    /// Handles a peer's claim that this board is not the member that it knows under this id.
     ///
-    /// But such a message is no proof. Boards founded with the same settings have the same ids, so the sender may have
-    /// connected to the wrong address, or belong to a cluster that was given up for this one, which was made from its snapshot.
-    /// So only a board that is alone believes it, and only if
-    /// - no client has ever written here: nothing is lost by ending;
-    /// - or the sender knows a leader: then a majority goes on without this board, and what this board accepts would be lost to
-    ///   it.
+    /// This happens when a board founds a cluster alone, others join, and the board then loses its disk and starts with
+    /// its original settings. It founds a new cluster with the same ids and does not know the other members. It never
+    /// contacts them, so they have to tell it. It must exit before it accepts writes in their cluster's name.
     ///
-    /// A member of a cluster of several believes only its own members, which refuse it when it connects. (Without TLS an
-    /// attacker can do worse, such as pose as a leader. With TLS the sender has a certificate of the cluster's CA.)
+    /// The claim is not proof, because boards founded with the same settings have the same ids. The sender may have
+    /// connected to the wrong address, or may belong to an abandoned cluster from whose snapshot this one was restored.
+    /// So a board exits only if it is the sole member and one of these holds:
+    ///
+    /// - No client has ever written here, so exiting loses nothing.
+    /// - The sender has a leader. A majority is then running without this board, and would never see the writes that
+    ///   this board accepts.
+    ///
+    /// A member of a larger cluster trusts only its own peers, which reject it when it connects. The claim gives an
+    /// attacker nothing new: without TLS, an attacker can already pose as the leader, and with TLS, the sender needs a
+    /// certificate from the cluster's CA.
     fn disowned_by(&mut self, by: NodeId, is_led: bool) -> Result<(), Failure> {
         let is_blank = self.figures.revision <= Revision(1);
         if !self.has_others() && (is_led || is_blank) {
@@ -106,9 +109,9 @@ impl Core {
         ))
     }
 
-    /// How a board without data can join.
+    /// Advice on how a board without data can rejoin, for error messages.
     pub(super) fn way_back(&self) -> &'static str {
-        // A board that was admitted and never had contact with the others does not know how they trust each other.
+        // A board that was admitted but never reached the others does not know how they authenticate each other.
         let is_new = !self.member_table.knows_others(self.me()) && self.options.goes_by_keys;
         if is_new || self.member_table.goes_by_keys() {
             "start it with a URL that `solder invite` prints (where it is a service, `sudo solder join --fresh` does both)"
@@ -117,7 +120,7 @@ impl Core {
         }
     }
 
-    /// Ends a removed member, but only after the client that asked for the removal has its answer.
+    /// Stops a removed member after a delay, so that the client that requested the removal receives its response.
     pub(super) fn leave_in_time(&self) -> Result<(), Failure> {
         match &self.leaving {
             Some((since, why)) if since.elapsed() >= LAST_WORDS => Err(why.clone()),
@@ -125,14 +128,14 @@ impl Core {
         }
     }
 
-    /// Records that a member was found at another URL than its row has. False: that was known.
+    /// Records that a member was found at a URL other than the one in its row. Returns false if nothing changed.
     pub(in crate::member) fn heard_of(&mut self, id: NodeId, url: PeerUrl) -> bool {
         let is_news = self.member_table.heard_of(id, url);
         self.peer_table_is_old |= is_news;
         is_news
     }
 
-    /// Records all members, for a board that knows none yet. False: they were known.
+    /// Records the member list on a board that knows no members yet. Returns false if nothing changed.
     pub(in crate::member) fn heard_of_all(&mut self, told: MemberList, url: PeerUrl) -> bool {
         let is_news = self.member_table.heard_of_all(told, url);
         self.peer_table_is_old |= is_news;

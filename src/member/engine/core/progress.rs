@@ -1,4 +1,5 @@
-//! Progress of long transfers, in the log and in the status, and advice on timeouts that suit the network.
+//! Reports the progress of store transfers, startup and cluster formation in the log and the status. It also logs
+//! advice on timeouts that suit the network.
 
 use std::{
     collections::BTreeMap,
@@ -12,21 +13,21 @@ use crate::{
     types::{NodeId, Revision, notes::SENDING},
 };
 
-/// Often enough to see that a transfer goes on, without a line for each piece.
+/// How often to log progress. This shows that a transfer is alive without logging every chunk.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
-/// As often as peers are pinged (`peer::Limits::beat`).
+/// How often to sample round-trip times. It matches the ping interval (`peer::Limits::beat`).
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// The same advice is given again after this time.
+/// How often to repeat the advice on timeouts.
 const ADVISE_EVERY: Duration = Duration::from_secs(3600);
 
-/// Transfers from this member, and to it.
+/// Outgoing and incoming store transfers.
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
     to: BTreeMap<NodeId, Moving>,
     here: Option<Moving>,
-    /// Why the records that arrive cannot be stored at present.
+    /// Set while incoming records cannot be stored, with the reason.
     stuck: Option<Condition>,
 }
 
@@ -37,6 +38,7 @@ impl Transfers {
     }
 }
 
+/// The progress of one transfer.
 #[derive(Clone, Copy, Debug)]
 struct Moving {
     begun: Instant,
@@ -149,7 +151,7 @@ impl Core {
         stuck.iter().cloned().chain(here).chain(to).map(|condition| self.about(self.me(), condition))
     }
 
-    /// How many boards the cluster waits for while it is being founded, and how to go on without them.
+    /// While the cluster is forming, reports how many boards are missing and how to continue without them.
     pub(in crate::member) fn founding_advice(&self) -> Option<Condition> {
         let note = self.founding_note()?;
         let (missing, size) = self.awaited_boards()?;
@@ -168,7 +170,8 @@ impl Core {
         Some(conditions::STARTING.with(details, ""))
     }
 
-    /// Is it time to read the round trips? As often as each is measured, so that no measurement counts twice.
+    /// Returns whether it is time to sample round-trip times. The rate matches the ping rate, so that no measurement is
+    /// counted twice.
     pub(in crate::member) fn wants_round_trips(&mut self) -> bool {
         let now = Instant::now();
         let wants = self.has_others() && is_due(Some(self.last_look), LOOK_EVERY, now);

@@ -1,13 +1,14 @@
-//! Which voters can reach each other. The leader only knows its own connections, so the others report theirs:
+//! Finds out which voters can reach each other. The leader sees only its own connections, so the other members report
+//! theirs. A "cut" is a peer that a member cannot reach. All messages are unsolicited replies (`UNASKED`).
 //!
 //! ```text
-//!   voter: cannot reach another voter -- UNASKED, those and why --> leader: tells operators
-//!   leader: a learner may vote soon   -- UNASKED, whom to try -----> learner: keeps connections to them for a while
-//!   learner: has tried                -- UNASKED, those and why --> leader: promotes it, or does not
+//!   voter: cannot reach another voter  -- cuts and reasons --> leader: warns operators
+//!   leader: may soon promote a learner -- peers to test -----> learner: connects to them for a while
+//!   learner: has finished the test     -- cuts and reasons --> leader: decides whether to promote it
 //! ```
 //!
-//! A cluster whose voters all reach each other sends nothing. Otherwise a voter sends a report every 10 seconds, of less than 4
-//! KB, and at most a few learners are tried at a time, in a cluster of any size.
+//! If all voters reach each other, nothing is sent. Otherwise a voter sends a report of less than 4 KB every 10
+//! seconds. Only a few learners are tested at a time, regardless of the cluster's size.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,36 +23,36 @@ use crate::{
     types::NodeId,
 };
 
-/// Connections that were made only as a test are kept for this time.
+/// How long test connections are kept open.
 const TRY_FOR: Duration = Duration::from_secs(30);
 
-/// A peer that was unreachable for this time is reported. An attempt takes as long to fail if nothing answers.
+/// A peer is reported once it has been unreachable for this long. A connection attempt takes equally long to time out.
 const CUT_AFTER: Duration = Duration::from_secs(5);
 
-/// Voters look at their connections this often. A learner under test looks at each tick, because the leader waits for it.
+/// How often voters check their connections. A learner under test checks at every tick, because the leader is waiting.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// An unchanged report is repeated after this time.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// A member that is back is connected with the others after this time: a pause between two attempts, and an attempt that has begun
-/// before. Reports until then are of the time when it was away.
+/// How long a returning member needs to reconnect to the others: one retry delay, plus one attempt that was already in
+/// progress. Earlier reports still describe the time when it was offline.
 const RECONNECTED_AFTER: Duration = Duration::from_secs(10);
 
 /// A report that is not repeated is dropped after this time.
 const FORGET_AFTER: Duration = Duration::from_secs(30);
 
-/// A learner that does not answer in this time has a build that cannot: it becomes a voter untried.
+/// A learner that does not respond within this time is assumed to run an older version, and is promoted untested.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 
-/// The most entries of one report: a cluster has no more voters. A reason is a line.
+/// The maximum number of cuts in a report. No cluster has more voters. Each reason is limited to one line.
 const CUTS_MAX: usize = 16;
 const REASON_CHARS_MAX: usize = 200;
 
 /// Peers that this member cannot reach, and why.
 type Cuts = Vec<(NodeId, String)>;
 
-/// The connections that this member tries, and its last report.
+/// The connection test that this member is running, and its last report.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionTest {
     peers: BTreeSet<NodeId>,
@@ -63,6 +64,7 @@ pub(super) struct ConnectionTest {
     told: Option<Told>,
 }
 
+/// The last report sent to the leader.
 #[derive(Debug)]
 struct Told {
     at: Instant,
@@ -74,12 +76,12 @@ struct Told {
 #[derive(Debug, Default)]
 pub(super) struct ReachReports {
     by: BTreeMap<NodeId, (Instant, Cuts)>,
-    /// Since when this leader hears each member.
+    /// Since when this leader has been receiving responses from each member.
     heard_since: BTreeMap<NodeId, Instant>,
-    /// Learners that were asked to try their connections, and since when.
+    /// Learners that were asked to test their connections, and when.
     tried: BTreeMap<NodeId, Instant>,
     asked_at: Option<Instant>,
-    /// The cuts that were logged. Only new ones are, because logs wear cards out.
+    /// The cuts that have been logged. Each is logged only once, because logging wears out SD cards.
     warned: BTreeSet<(NodeId, NodeId)>,
 }
 
@@ -118,12 +120,12 @@ impl Core {
         }
     }
 
-    /// Is a connection to this peer kept although there may be nothing to send?
+    /// Returns whether this peer is under test, so that its connection stays open even if there is nothing to send.
     pub(super) fn is_tried(&self, id: NodeId) -> bool {
         self.connection_test.peers.contains(&id)
     }
 
-    /// Is it time to look which peers this member reaches? Called at each tick.
+    /// Returns whether it is time to check which peers this member can reach. Called at each tick.
     pub(in crate::member) fn wants_reach(&mut self) -> bool {
         let now = Instant::now();
         let is_led = self.leader().is_some_and(|leader| leader != self.me());
@@ -172,7 +174,7 @@ impl Core {
         self.outbox.to_peers.push(PeerMessage::Reply { from, to, number: UNASKED, reply });
     }
 
-    /// Handles a report or a request for a test: see the head of this file.
+    /// Handles a report (on the leader) or a test request from the leader (on any other member).
     pub(super) fn hear_unasked(&mut self, from: NodeId, mut cuts: Cuts) {
         cuts.truncate(CUTS_MAX);
         if self.is_leader() {
@@ -189,7 +191,7 @@ impl Core {
         }
     }
 
-    /// The leader asks these learners to try whether they reach the voters and each other.
+    /// On the leader: asks these learners to test their connections to the voters and to each other.
     pub(super) fn ask_to_try(&mut self, learners: &[NodeId], now: Instant) {
         let reach_reports = &mut self.reach_reports;
         let is_new = !learners.iter().all(|id| reach_reports.tried.contains_key(id));
@@ -213,7 +215,7 @@ impl Core {
         self.reach_reports = ReachReports::default();
     }
 
-    /// The learner has reported the result, or cannot.
+    /// Returns whether the learner has reported its test result, or has not responded within `ANSWER_MAX`.
     pub(super) fn has_tried(&self, id: NodeId, now: Instant) -> bool {
         let asked = self.reach_reports.tried.get(&id);
         let has_told = |asked: &Instant| self.reach_reports.by.get(&id).is_some_and(|(at, _)| at >= asked);
@@ -229,7 +231,7 @@ impl Core {
         report.into_iter().flat_map(|(_, cuts)| cuts).filter(move |(other, _)| is_there(*other))
     }
 
-    /// The same for operators. A member that is just back is left out, whether it has reported others or they have reported it.
+    /// Like `cuts_by`, but for display to operators. Omits cuts where either member has only just come back online.
     fn lasting_cuts_by(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
         let told = self.reach_reports.by.get(&id).map(|(at, _)| *at);
         let was_there = move |member: NodeId| {
@@ -240,7 +242,7 @@ impl Core {
         self.cuts_by(id).filter(move |(other, _)| was_there(id) && was_there(*other))
     }
 
-    /// Members without a connection to this one, whichever of the two has reported it.
+    /// The members that have no connection to member `id`, regardless of which side reported it.
     pub(super) fn cut_from(&self, id: NodeId) -> Vec<NodeId> {
         let by_others =
             self.reach_reports.by.keys().filter(|by| self.cuts_by(**by).any(|(cut, _)| *cut == id));
@@ -249,7 +251,8 @@ impl Core {
         cuts.into_iter().collect()
     }
 
-    /// `cannot reach attic (10.0.0.3:2380, timed out, for 40 s)`, and whether other members have the same peer URL.
+    /// Notes about a member's connections, such as `cannot reach attic (10.0.0.3:2380, timed out, for 40 s)`. Also
+    /// notes whether other members have the same peer URL.
     pub(super) fn links_of(&self, id: NodeId) -> Vec<String> {
         let cuts: Vec<String> =
             self.lasting_cuts_by(id).map(|(cut, why)| format!("{} ({why})", self.name_of(*cut))).collect();
@@ -259,7 +262,7 @@ impl Core {
         cuts.into_iter().chain(shared).collect()
     }
 
-    /// A peer URL of this member that others have too, and the names of those members.
+    /// A peer URL that member `id` shares with other members, and the names of those members.
     fn namesakes(&self, id: NodeId) -> Option<(&str, String)> {
         let urls = |id| self.member_table.peer_urls(id);
         let is_there = |id| self.replica.node().hears(id) || id == self.me();

@@ -1,7 +1,7 @@
-//! Members whose disk is nearly full, as users see them: in the log, in the status, and as the reason of a refused write.
+//! Reports members whose disk is nearly full: in the log, in the status, and in the error for a rejected write.
 //!
-//! The leader spares such a member, and the others go on without it (`raft`, in `room.rs`). An alarm is raised only if it is needed
-//! (`alarms`).
+//! The leader "spares" such a member: it stops sending it entries, and the others continue without it (see `room.rs` in
+//! `raft`). An alarm is raised only if the cluster needs that member (see `alarms`).
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ impl Core {
         }
     }
 
-    /// Logs which members are spared from now on, or no longer.
+    /// Logs when the leader stops or resumes sending entries to a member with a full disk.
     pub(super) fn tell_of_spared(&mut self) {
         let node = self.replica.node();
         let spared: BTreeSet<NodeId> = if self.is_leader() {
@@ -50,7 +50,8 @@ impl Core {
         )
     }
 
-    /// This board's disk is full, so it may never get what a request waits for.
+    /// Returns a condition if this board's disk is full. The board may then never receive the entries that a request
+    /// waits for.
     pub(in crate::member) fn own_lack(&self) -> Option<Condition> {
         (!self.quota.has_room()).then(|| {
             let details = format!(
@@ -67,7 +68,7 @@ impl Core {
         })
     }
 
-    /// Why a write finds no room: the alarms, or this board's own disk.
+    /// Explains a NOSPACE error: lists the active NOSPACE alarms, or reports this board's full disk.
     pub(in crate::member) fn why_no_room(&self) -> Option<String> {
         let alarms = self.active_alarms().into_iter().filter(|(_, kind)| *kind == AlarmKind::NoSpace);
         let alarms: Vec<String> = alarms.map(|alarm| self.explain(alarm).to_string()).collect();

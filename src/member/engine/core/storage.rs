@@ -1,4 +1,5 @@
-//! Messages to operators about storage that went back in time (`raft::Notice`), and when they are repeated.
+//! Logs and repeats warnings about a missing leader and about rolled-back storage (`raft::Notice`). Storage is rolled
+//! back, or "old", if it has lost writes that it had acknowledged, as when an SD card is replaced by an older copy.
 
 use std::{
     mem,
@@ -14,7 +15,7 @@ use crate::{
 
 use super::{Core, is_due};
 
-/// A refill that can begin has begun by then.
+/// The delay before a warning. If a leader can repair the rolled-back storage, it has started by then.
 const WAITS: Duration = Duration::from_secs(20);
 
 /// The reminder is repeated until an operator has acted.
@@ -97,7 +98,7 @@ impl Core {
         Some(STORAGE_ROLLED_BACK.with(format!("the storage of this board went back in time: {state}"), ""))
     }
 
-    /// The names of voters whose storage went back in time.
+    /// The names of the voters whose storage was rolled back.
     pub(in crate::member) fn old_voters(&self) -> Vec<String> {
         let node = self.replica.node();
         let is_old =
@@ -108,7 +109,8 @@ impl Core {
         names
     }
 
-    /// Why no leader is elected or believed, if older storage is the reason, and what an operator can do.
+    /// If rolled-back storage prevents a leader from being elected or trusted, explains that and what an operator can
+    /// do.
     pub(in crate::member) fn why_old(&self) -> Option<String> {
         let old = self.old_voters();
         let (voters, needed) = (self.membership().voters.len(), self.membership().majority());
@@ -139,7 +141,8 @@ impl Core {
         })
     }
 
-    /// Storage that no leader refills needs an operator: all members that know of it log a reminder.
+    /// Rolled-back storage that no leader is repairing needs an operator, so every member that knows of it logs a
+    /// reminder.
     pub(super) fn remind_of_old_storage(&mut self, now: Instant) {
         let is_led = self.leader().is_some() && self.replica.node().believes_leader();
         let Some(why) = self.why_old().filter(|_| !is_led) else {
@@ -153,7 +156,8 @@ impl Core {
         }
     }
 
-    /// At each tick: has there been no leader for so long that the log should say why? Once each time, for logs wear cards out.
+    /// Called at each tick. Returns true if there has been no leader for long enough to log the reason. It returns true
+    /// only once per outage, because logging wears out SD cards.
     pub(in crate::member) fn lacks_leader(&mut self, now: Instant) -> bool {
         if self.leader().is_some() || self.voters().is_empty() {
             (self.notices.leaderless_since, self.notices.is_leaderless_told) = (None, false);
@@ -161,7 +165,7 @@ impl Core {
         }
         let since = *self.notices.leaderless_since.get_or_insert(now);
         let is_late = is_due(Some(since), WAITS, now);
-        // Older storage has its own reminder.
+        // Rolled-back storage has its own reminder.
         is_late && !mem::replace(&mut self.notices.is_leaderless_told, is_late) && self.why_old().is_none()
     }
 

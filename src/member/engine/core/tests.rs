@@ -1,4 +1,4 @@
-//! What the core decides, looked at without threads.
+//! Tests of the core's decisions, without threads.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use crate::{
     types::{Entry, MemberRow},
 };
 
-/// Carries out all effects of the replica at once.
+/// Runs the first election, completing the replica's effects synchronously.
 fn lead(replica: &mut Replica, options: &Options) {
     let mut effects = VecDeque::from(begin_first_election(replica, options));
     while let Some(effect) = effects.pop_front() {
@@ -46,7 +46,7 @@ fn who_is_alone_by_the_log_alone_does_not_answer_alone() {
     assert!(core.answers_alone());
 }
 
-/// One of three voters, and the others.
+/// The core of one of three voters, and the ids of the other two.
 fn one_of_three(dir: &std::path::Path) -> (Core, [NodeId; 2]) {
     let url = |name: &str| vec![format!("http://{name}:2380")];
     let members = ["a", "b", "c"].map(|name| (name.to_owned(), url(name)));
@@ -87,7 +87,7 @@ fn elect(core: &mut Core) {
     }
 }
 
-/// The reports and requests that the core has sent beside Raft's messages.
+/// The connectivity reports and test requests that the core has sent.
 fn told(core: &mut Core) -> Vec<(NodeId, Vec<NodeId>)> {
     let told = mem::take(&mut core.outbox.to_peers).into_iter().filter_map(|message| match message {
         PeerMessage::Reply { to, number: UNASKED, reply: Reply::Roles(cuts), .. } => {

@@ -1,4 +1,4 @@
-//! What the core does without a request: leases that end, watchers that are behind, compactions. (`alarms` has its own part.)
+//! The core's background work: lease expiry, catching up slow watchers, and automatic compaction. See also `alarms`.
 
 use std::time::Instant;
 
@@ -21,7 +21,8 @@ use crate::member::{
 };
 
 impl Core {
-    /// The lessor leads as long as this member leads and serves. The leases that it finds due are proposed for revocation.
+    /// Keeps the lessor promoted while this member is a serving leader, and proposes its due commands, such as revoking
+    /// expired leases.
     pub(super) fn keep_leases(&mut self) {
         let term = self.leader_term();
         if self.leases.led_by_us(term) {
@@ -79,7 +80,7 @@ impl Core {
     }
 
     pub(in crate::member) fn time_of(&mut self, revision: Revision) -> Option<Instant> {
-        // It may be newer than the last tick.
+        // The revision may be newer than the last tick.
         self.date_revisions(Instant::now());
         self.revision_times.of(revision)
     }
