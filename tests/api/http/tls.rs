@@ -92,7 +92,8 @@ fn requests_and_answers_of_any_size() {
 #[test]
 fn the_last_websocket_message_arrives_when_the_socket_was_full() {
     const BYTES: u16 = 8 << 10;
-    let upgrade = b"GET /websocket HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+    let upgrade =
+        b"GET /websocket HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
         Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n";
     let (length, text) = (BYTES.to_be_bytes(), [b'x'; BYTES as usize]);
     let request = [&b"\x81\xfe"[..], &length[..], &[0; 4][..], &text[..]].concat();
