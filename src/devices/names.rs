@@ -20,7 +20,7 @@ const PINS: [u8; 28] = [
     13,
 ];
 
-/// Converts `pin11` and `gpio17` to `GPIO17`. Other names are returned unchanged.
+/// Converts `pin11` and `gpio17` to `GPIO17`. A pin that is not a GPIO is an error. Other names are returned unchanged.
 pub fn line_of_pin(name: &str) -> Result<String, String> {
     let name = input::bare(name);
     let lower = name.to_ascii_lowercase();

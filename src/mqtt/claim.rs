@@ -1,8 +1,8 @@
 //! Decides which topic prefix this cluster uses when several clusters share a broker.
 //!
 //! Each cluster generates a random ID, called its *mark*, and keeps it in its store. The retained message
-//! `solder/cluster` holds the mark of the cluster that owns the prefix `solder`. Any other cluster permanently switches
-//! to a prefix with digits of its own mark, such as `solder-1a2b`.
+//! `solder/cluster` holds the mark of the cluster that owns the prefix `solder`. Any other cluster switches to a prefix
+//! with digits of its own mark, such as `solder-1a2b`. It keeps that prefix unless it finds another cluster there.
 //!
 //! If two clusters start at the same moment, both find no mark and both publish their own. The last mark wins, because
 //! the broker delivers the messages to both clusters in the same order.

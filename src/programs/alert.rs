@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Program, run::run_with};
 
-/// Identifies the alert program where a device name is expected. Device names cannot contain a slash.
+/// Identifies the alert program where a device name is expected. A device's name on its own board has no slash.
 pub const NAME: &str = "alert/send";
 
 /// The prefix of the keys that boards use to elect the sender of alerts.

@@ -14,7 +14,7 @@ use crate::{
 
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// How long to tolerate failed requests after systemd reports the server as ready.
+/// A failed request is fatal once this long has passed since the first failed request.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The result of one poll of the server.
@@ -36,7 +36,7 @@ pub(in crate::cli) fn client(settings: &Settings) -> Result<Client, String> {
 
 /// Calls `ask` until it returns `Done`. Calls `tell` with the reason for waiting whenever that reason changes.
 ///
-/// Fails if the service fails, `ask` returns `Refused`, or the server does not respond within `SILENCE_MAX`.
+/// Fails if the service fails, `ask` returns `Refused`, or requests still fail `SILENCE_MAX` after the first failure.
 pub(in crate::cli) fn until<T>(
     unit: &Unit,
     restart: &Restart,

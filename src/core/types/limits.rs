@@ -3,8 +3,8 @@
 //!
 //! The number of keys that one entry deletes is unlimited. A range delete or lease revocation writes a tombstone for
 //! every affected key, in one revision, and etcd's clients expect that to work. Memory use stays bounded, because such
-//! an entry is applied and flushed in parts (`store::unfinished`). That takes as long as the disk needs, and later
-//! writes have to wait.
+//! an entry is applied in parts, each flushed before the next (`store::unfinished`). That takes as long as the disk
+//! needs, and later writes have to wait.
 
 /// The maximum length of a key or range end. LMDB's own limit depends on the page size, but a cluster's limit must not.
 /// Longer keys are rejected with `Error::KeyTooLong`.

@@ -72,7 +72,7 @@ pub enum TxnPart {
     Txn { succeeded: bool, parts: Vec<TxnPart> },
 }
 
-/// A range to read at a fixed position in history. The read sees all changes up to and including `at`.
+/// A range to read at a fixed position in history. The read sees the changes up to and including `at`, and no others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeAt {
     pub request: RangeRequest,

@@ -35,8 +35,8 @@ const FAMILIES: [&str; 5] = ["10", "22", "28", "3b", "42"];
 /// The value that a 1-Wire thermometer returns between power-on and its first measurement, in thousandths of a degree.
 const POWER_ON: f64 = 85_000.0;
 
-/// A reading of 85 °C is accepted only if the previous reading was this close to it. A boiler can really have 85 °C,
-/// but a larger jump within one interval indicates a loose contact.
+/// A 1-Wire thermometer's reading of 85 °C is accepted only if the previous reading was this close to it. A boiler can
+/// really have 85 °C, but a larger jump within one interval indicates a loose contact.
 const NEAR: f64 = 10_000.0;
 
 /// Units are short. A longer text after the number is more likely an error message.

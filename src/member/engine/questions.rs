@@ -40,7 +40,7 @@ pub(in crate::member) struct Questions {
 }
 
 impl Questions {
-    /// Consumes the event if it is a request or a response. Returns whether it was consumed.
+    /// Consumes the event if it is a request, or a response not numbered `UNASKED`. Returns whether it was consumed.
     pub(in crate::member) fn takes(&mut self, event: &mut PeerEvent) -> bool {
         match event {
             PeerEvent::Received(PeerMessage::Question { from, number, question, .. }) => {

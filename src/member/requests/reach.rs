@@ -6,7 +6,7 @@ use super::settings::MemberRole;
 
 impl Member {
     /// The members that are offline or unreachable. Includes those that the leader reports in `roles`. If this member
-    /// is the leader or `roles` is empty, also includes those that this member cannot reach.
+    /// is the leader or `roles` is empty, also includes those that this member should be connected to but cannot reach.
     pub fn unreached(&self, roles: &[MemberRole]) -> Vec<NodeId> {
         let me = self.id();
         let connected: Vec<NodeId> = self.engine.look(|core| {

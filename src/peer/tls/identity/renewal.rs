@@ -1,5 +1,5 @@
-//! Renews a board's key on disk. After a power cut at any step, the directory still has a key with a matching
-//! certificate.
+//! Renews a board's key on disk. After each step, and after a power cut at any point, the directory has a key with a
+//! matching certificate.
 //!
 //! ```text
 //!   next.key                        the new key                            if left behind, overwritten or removed
@@ -67,8 +67,8 @@ impl BoardTls {
         Ok(())
     }
 
-    /// Completes a renewal that a power cut interrupted. Only the process that owns the directory may call this, from
-    /// one thread at a time.
+    /// Completes a renewal that a power cut interrupted. Only one thread of the process that owns the directory may
+    /// call this, and never while a renewal is in progress.
     pub fn settle(folder: &Path) -> Result<(), String> {
         let folder = Folder::new(folder);
         if !folder.has(NEXT_KEY) && !folder.has(NEXT_CERTIFICATE) {
