@@ -25,7 +25,7 @@ pub enum PeerEvent {
     /// The peer closed the last urgent connection, so its process has exited or is about to. A network failure does not
     /// cause this event.
     Lost(NodeId),
-    /// A member rejects or closes this board's connections for a permanent reason. Sent once for each reason.
+    /// A member rejects or closes this board's connections for a non-transient reason. Sent once for each reason.
     Refused {
         by: NodeId,
         reason: Refusal,

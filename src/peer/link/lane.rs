@@ -11,7 +11,7 @@ use crate::peer::protocol::{Bye, Purpose};
 
 use super::{connection::Connection, queue::Queue};
 
-/// A send queue and the connections that can carry it. Only one connection sends at a time.
+/// A send queue and the connections that can carry it. Only one connection at a time sends the queued messages.
 pub(in crate::peer) struct Lane {
     pub(in crate::peer) purpose: Purpose,
     pub(in crate::peer) queue: RefCell<Queue>,

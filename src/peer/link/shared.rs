@@ -230,7 +230,8 @@ impl Shared {
         peers.values().find(|peer| peer.has_key() && peer.is_key(shown)).map(|peer| peer.id)
     }
 
-    /// Returns the peer with this ID. An unknown ID is added as a guest, which exists only while it is connected.
+    /// Returns the peer with this ID. Call it only after accepting the peer's greeting. An unknown ID is added as a
+    /// guest, which exists only while it is connected.
     pub(in crate::peer) fn welcome(&self, id: NodeId) -> Rc<Peer> {
         let mut peers = self.peers.borrow_mut();
         let guest = || {
@@ -260,7 +261,7 @@ impl Shared {
         Rc::new(Connection::new(number, is_dialled, greetings, shown))
     }
 
-    /// Handles a member's rejection of this board. Each permanent reason is reported to the engine once.
+    /// Handles a member's rejection of this board. Each non-transient reason is reported to the engine once.
     pub(super) fn refused_by(&self, by: NodeId, reason: Refusal) {
         let lasts = !matches!(reason, Refusal::Busy | Refusal::WrongMember | Refusal::Unknown(_));
         if lasts && self.told.borrow_mut().insert(by, reason) != Some(reason) {

@@ -1,4 +1,5 @@
-//! Decides which peer certificates TLS accepts. Only the cluster's own CA is trusted, not the system's roots.
+//! Decides which peer certificates TLS accepts. Only the cluster's own CA is trusted, not the system's roots. The peer
+//! must also prove that it holds the certificate's private key.
 //!
 //! webpki checks the chain, the name and the key usage, at a time that `crate::tls` chooses. The dialling side also
 //! checks that the certificate matches the URL's host. The accepting side cannot know the caller's host, so it
