@@ -9,7 +9,7 @@ use super::{
     settings::{Kind, Sensor, Settings, Source},
 };
 
-/// Returns one message for each problem that would keep a device from working on this machine.
+/// Returns one message for each resource that the devices need and this machine lacks, and for each line conflict.
 pub fn check_hardware(settings: &Settings) -> Vec<String> {
     let hardware = Hardware::new(&settings.chips);
     let mut faults = Vec::new();

@@ -13,8 +13,8 @@ use crate::{
 
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Deletes the list and the reports that this board has published. Commands and wires stay, because the devices may be
-/// configured again.
+/// Deletes the list, the states and the reports that this board has published. Commands and wires stay, because the
+/// devices may be configured again.
 pub async fn retire(cluster: Cluster) {
     cluster.replayed().await;
     while let Err(error) = step(&cluster).await {

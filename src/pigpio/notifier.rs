@@ -6,8 +6,8 @@
 //! the lines that they do not watch.
 //!
 //! pigpio.py also reads reports in a separate thread. A program that sets a pull resistor and then watches the line is
-//! faster than that thread, which would then mistake the pull for an edge. So if a call changes an unwatched line, its
-//! response is delayed by `TAKING`.
+//! faster than that thread, which would then mistake the pull for an edge. So if a call that sets up or reads a line
+//! changes a line that a client compares but does not watch yet, its response is delayed by `TAKING`.
 
 use std::{
     cell::{OnceCell, RefCell},

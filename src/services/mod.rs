@@ -2,8 +2,7 @@
 //!
 //! | key | value | written by |
 //! |---|---|---|
-//! | `services/web/kitchen` | JSON: addresses, port, health, tags | its board, on a lease; or any client, for other
-//! hosts |
+//! | `services/web/kitchen` | JSON: addresses, port, health, tags | its board, on a lease; any client for a non-board |
 //!
 //! ```text
 //!   settings, requests --> agent --checks--> Publisher --> the cluster --> Catalogue of every board --> dns
