@@ -2,7 +2,8 @@
 
 use crate::types::{Bytes, KeyRange, RangeEnd};
 
-/// A mirror stores its position in the key `MIRRORS` + its prefix. An access token for the prefix also covers that key.
+/// A mirror stores its position in the key `MIRRORS` + its prefix. An access token for the prefix has the same rights
+/// on that key.
 pub const MIRRORS: &str = "solder/mirror/";
 
 /// A permission that a request needs. A request is allowed only if all its needs are met.

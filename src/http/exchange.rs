@@ -295,7 +295,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// Returns true if the start of the next request can be found: the body was read, or it can be read and discarded.
+    /// Returns true if the start of the next request can be found: the body was read, or the unread rest is certain to
+    /// arrive and is not known to be too long to discard.
     fn can_go_on(&self) -> bool {
         match (self.body, self.head.framing) {
             (Body::Read, _) => true,

@@ -38,7 +38,7 @@ pub struct Options {
     pub host_whitelist: Vec<String>,
     /// Origins (`http://name:port`) whose web pages may use this board, besides its own. `*`: any.
     pub cors: Vec<String>,
-    /// While this holds a certificate, clients may also use TLS. `None` disables TLS permanently.
+    /// While this holds a certificate, clients may also use TLS. With `None`, this server never accepts TLS.
     pub certificate: Option<Certificate>,
 }
 

@@ -53,7 +53,7 @@ impl Listener {
         bound.map_err(|error| system::explain_bind_error(address, "--listen-client-urls", &error))
     }
 
-    /// Duplicates the socket handle. Either handle may accept any incoming connection.
+    /// Duplicates the socket handle. Each incoming connection is accepted by only one of the two handles.
     pub fn again(&self) -> io::Result<Listener> {
         let socket = self.socket.get_ref().try_clone()?;
         Ok(Listener { socket: Async::new(socket)?, address: self.address, needs_tls: self.needs_tls })

@@ -113,8 +113,8 @@ async fn accept<H: Handler>(
     }
 }
 
-/// Handles an `accept` error. A client that disconnected early is ignored. Other errors mean that the system is short
-/// of resources, so this pauses instead of retrying in a busy loop.
+/// Handles an `accept` error. An interrupted call or a client that disconnected early is ignored. After any other error
+/// this pauses: a shortage of system resources lasts a while, so an immediate retry would only waste CPU time.
 async fn recover(listener: &Listener, error: &io::Error, told: &mut RateLimit) {
     if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted) {
         if let Some(left_out) = told.may(Instant::now()) {

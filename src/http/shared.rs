@@ -120,7 +120,8 @@ impl Shared {
         within(BODY_PATIENCE, self.bodies.share(2 * bytes)).await.map(Some).ok_or(BodyError::Busy)
     }
 
-    /// Reserves `bytes` more for a WebSocket message that has already reserved `held`. Returns false if over the limit.
+    /// Reserves `bytes` more for a WebSocket message that has already reserved `held`. Returns false if that exceeds
+    /// the limit while other messages also hold memory.
     pub(super) fn hold(&self, bytes: usize, held: usize) -> bool {
         let all = self.messages_bytes.get();
         let fits = all <= held || all + bytes <= self.limits.bodies_bytes_max;

@@ -12,8 +12,8 @@
 //! same queue.
 //!
 //! - Each waiter watches only the key before its own, so a release wakes one client, however many are waiting.
-//! - A key becomes the holder only if a read still finds it after all older keys were deleted. So an expired lease
-//!   never becomes the holder. After a wait, that read is linearizable.
+//! - A key becomes the holder only if a read still finds it after all older keys were deleted. So an expired or revoked
+//!   lease never becomes the holder. After a wait, that read is linearizable.
 //! - Each holder's key has a higher create revision than the previous holder's. This is the fencing revision, which a
 //!   resource can use to reject an earlier holder.
 //!

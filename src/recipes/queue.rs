@@ -30,7 +30,7 @@ pub struct Place {
 /// Why an entry failed to reach the front of the queue.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
 pub enum Gone {
-    /// The key was deleted, or its lease has expired.
+    /// The key was deleted, or its lease has expired or was revoked.
     Key,
     #[from]
     Error(Error),
@@ -75,7 +75,7 @@ impl Place {
             stream.create(BEFORE, deletion(&before.key, revision))?;
             self.wait(&mut stream).await?;
         }
-        // Use a linearizable read: the key's lease may have expired without this board knowing yet.
+        // Use a linearizable read: the key's lease may have ended without this board knowing yet.
         Box::pin(self.check(false)).await
     }
 

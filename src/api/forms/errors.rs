@@ -223,8 +223,8 @@ impl Refusal {
         }
     }
 
-    /// The candidate's key was deleted, or its lease expired, before it became the leader. etcd would report that the
-    /// candidate has won.
+    /// The candidate's key was deleted, or its lease expired or was revoked, before it became the leader. etcd would
+    /// report that the candidate has won.
     pub(in crate::api) fn candidate_gone() -> Refusal {
         let explanation =
             Some("the candidate's key is gone: its lease has ended, or it has resigned".to_owned());

@@ -10,6 +10,8 @@
 //! | `PUT` with `?when=back` | an offline board executes the command when it is back online |
 //! | `DELETE /devices/kitchen/lamp` | withdraws a pending command |
 //!
+//! "Done" means that the device has executed the command.
+//!
 //! Clients that cannot send a body can use `?command=on` instead.
 
 use std::time::Duration;

@@ -9,9 +9,11 @@
 //! | `GET /kv/a?watch`, `?watch&prefix` | server-sent events (see `events`) |
 //! | `PUT /kv/a` | stores the body; `ETag` is its revision |
 //! | `PUT /kv/devices/<this board>/lamp/set` | also works without a leader for this board's outputs: 202 |
-//! | `PUT /kv/a?ttl=10s` | stores the body under a new lease. A replaced value's lease expires and deletes nothing |
+//! | `PUT /kv/a?ttl=10s` | stores the body until that time has passed |
 //! | `DELETE /kv/a` | 404 if there was none |
 //! | `DELETE /kv/a/?prefix` | `{"deleted":3}` |
+//!
+//! With `ttl`, the key gets its own lease. The lease of a replaced value expires later and deletes nothing.
 //!
 //! These headers make a PUT or DELETE conditional, with status 412 if the condition does not hold:
 //!
