@@ -42,7 +42,7 @@ pub(in crate::member) struct Value {
     /// clock was not set.
     #[serde(default, skip_serializing_if = "is_zero")]
     until_s: u64,
-    /// Only in a board's own token: the SHA-256 of the board's HTTPS key. Clients use it to verify the board.
+    /// Only in a board's own token: the SHA-256 of the board's HTTPS key. Clients accept only boards with such a key.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     https_key: String,
 }

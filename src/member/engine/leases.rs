@@ -82,7 +82,7 @@ impl Leases {
         self.lessor.due(self.now())
     }
 
-    /// Tells the lessor that one of its commands was rejected, and when to retry it.
+    /// Tells the lessor that one of its commands was rejected and will not take effect, and when to retry it.
     pub(in crate::member) fn refused(&mut self, command: &Command, was_in_log: bool) {
         let again = self.now() + if was_in_log { AGAIN_LATER } else { AGAIN_SOON };
         self.lessor.refused(command, again);

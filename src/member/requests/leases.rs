@@ -40,7 +40,7 @@ impl Member {
         }
     }
 
-    /// Revokes a lease. Like the other public lease methods, it treats leases of hidden keys as nonexistent.
+    /// Revokes a lease. Like the public methods below, it treats leases of hidden keys as nonexistent.
     pub async fn lease_revoke(&self, id: LeaseId) -> Result<(), Error> {
         self.check_lease(id).await?;
         self.propose_for_client(&Command::LeaseRevoke { id, only_in: None }).await.map(drop)

@@ -33,7 +33,7 @@ pub struct Inherited {
 /// The cluster whose data is in an existing data directory.
 pub struct Predecessor {
     pub cluster: ClusterId,
-    /// The cluster that it was restored from, together with that cluster's CA.
+    /// The cluster that it was restored from, if the restore kept that cluster's CA. Otherwise 0.
     follows: ClusterId,
     pub inherited: Inherited,
     /// Its users and roles in encoded form. Empty if there are none.

@@ -1,8 +1,8 @@
 //! Creates a data directory from a snapshot, for a member of a new cluster. The result is what `open` would create for
 //! a new cluster, but with the snapshot's data.
 //!
-//! Either every member is restored from the same snapshot, or one member is restored with the old cluster's CA and the
-//! others join it.
+//! Either every member is restored from the same snapshot in the same way, or one member is restored with the old
+//! cluster's CA and the others join it.
 
 use std::{io, path::Path};
 

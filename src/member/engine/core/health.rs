@@ -34,7 +34,8 @@ const FORMER_PEERS_MAX: usize = 16;
 pub(in crate::member) struct Health {
     /// Conditions that other components have reported, by code.
     pub(in crate::member) reported: BTreeMap<String, Condition>,
-    /// The stall detector: the applied index or the number of records received, and when that value last changed.
+    /// The stall detector: the applied index or the number of records received, and since when the member has been
+    /// waiting for that value to advance. `None` unless the member has a leader and is behind or receiving a store.
     waiting: Option<(u64, Instant)>,
     is_stalled: bool,
     slow_score: u32,

@@ -25,7 +25,7 @@ impl Core {
                 PeerEvent::Received(PeerMessage::Digest { from, of, hash, .. }) => {
                     self.hear_digest(of, from, hash);
                 }
-                // Responses to requests have already gone to their tasks. Only unsolicited reports arrive here.
+                // Responses to requests have already gone to their tasks. Only `UNASKED` replies arrive here.
                 PeerEvent::Received(PeerMessage::Reply { from, reply, .. }) => {
                     if let Reply::Roles(cuts) = reply {
                         self.hear_unasked(from, cuts);

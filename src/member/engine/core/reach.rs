@@ -81,7 +81,7 @@ pub(super) struct ReachReports {
     /// Learners that were asked to test their connections, and when.
     tried: BTreeMap<NodeId, Instant>,
     asked_at: Option<Instant>,
-    /// The cuts that have been logged. Each is logged only once, because logging wears out SD cards.
+    /// The cuts that have been logged. Only a new cut triggers another warning, because logging wears out SD cards.
     warned: BTreeSet<(NodeId, NodeId)>,
 }
 
