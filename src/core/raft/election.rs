@@ -41,8 +41,8 @@ impl Node {
             return;
         }
         let may_stand = self.may_stand();
-        // A node that cannot campaign, such as a learner, hears from the leader less often. So it waits longer:
-        // until halfway between its own timeout and the longest possible one.
+        // Learners hear from the leader less often. So a node that cannot campaign waits longer: until halfway
+        // between its own timeout and the longest possible one.
         let latest = self.options.election_ticks.saturating_mul(2);
         let later = self.patience_ticks.saturating_add(latest.saturating_sub(self.patience_ticks) / 2);
         if self.elapsed_ticks >= if may_stand { self.patience_ticks } else { later } {
@@ -56,8 +56,9 @@ impl Node {
 
     /// Reports that a peer's process has ended, according to the peer's operating system.
     ///
-    /// If the peer was the leader, its followers need not wait for their election timeout. The other members get the
-    /// same report and grant pre-votes immediately. If the report is wrong, the pre-vote fails and the leader stays.
+    /// If the peer was the leader, its followers need not wait for their election timeout. Members that got the same
+    /// report grant pre-votes immediately, so a quorum of them can elect a new leader. If the report is wrong, the
+    /// pre-vote fails and the leader stays.
     pub fn peer_lost(&mut self, id: NodeId) {
         self.peer_unmet(id);
         self.relay_lost(id);

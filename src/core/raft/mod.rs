@@ -26,7 +26,7 @@
 //! - Each term has at most one leader, and a leader never replaces its own entries.
 //! - If two logs have the same entry at an index, they are equal up to that index.
 //! - A committed entry is in the log of every later leader, and no member applies a different entry at its index.
-//! - A vote or an acknowledgement is durable before its message is sent.
+//! - Whatever a message promises is durable before it is sent: a vote, a vote request or an Append acknowledgement.
 //!
 //! This module has no I/O errors. The caller owns the disk, sockets, clocks and threads, and exits on a fatal error.
 //! Time is counted in ticks, and randomness comes from a seeded generator. The commands in the log are opaque bytes.

@@ -7,9 +7,9 @@
 //!   storage has since been rolled back.
 //! - An acknowledgement is sent once both the entries and the current term are durable. A node that forgot the term
 //!   could let an older leader replace entries that it acknowledged to the newer one.
-//! - A heartbeat is answered immediately, even if its term is not durable yet, because the response promises nothing.
-//!   Leadership rests on the voters' durable votes. If this node forgets the term, the previous leader still cannot
-//!   get a quorum.
+//! - A heartbeat is answered immediately, even if its term is not durable yet, because the response promises nothing
+//!   about the future. Leadership rests on the voters' durable votes. If this node forgets the term, the previous
+//!   leader still cannot get a quorum.
 
 use crate::types::{Bug, Entry, EntryId, Index, NodeId, Payload, Term};
 
@@ -174,8 +174,8 @@ impl Node {
         }
     }
 
-    /// Rejects an Append. The hint is the last entry that the leader may also have: it is at or before `prev`, and its
-    /// term is not above that of `prev`.
+    /// Rejects an Append. The hint is the last entry that the leader may also have: the last one with an index and a
+    /// term not above those of `prev`, but at least the last committed entry.
     fn reject(&mut self, to: NodeId, prev: EntryId, catching_up: bool) {
         let commit = self.log.commit();
         let committed = EntryId { index: commit, term: self.log.term_at(commit).unwrap_or_default() };

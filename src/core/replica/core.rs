@@ -308,8 +308,9 @@ impl Replica {
         }
     }
 
-    /// Handles a certain rejection. If there is no leader or the leader is overloaded, the request is retried until it
-    /// times out. The leader's own clients wait in the same cases.
+    /// Handles a certain rejection. If there is no leader, the request is retried until it times out. So is a proposal
+    /// that an overloaded leader rejected. The leader's own clients wait in the same cases. A proposal can be retried
+    /// only if a copy was kept.
     fn refused(&mut self, id: ProposalId, error: Error, effects: &mut Vec<Effect>) {
         let is_leaderless = matches!(error, Error::NoLeader | Error::NotLeader | Error::LeaderChanged);
         if is_leaderless && (self.reads.is_out(id) || self.waiting.is_read(id)) {

@@ -76,8 +76,8 @@ pub(super) struct Taken<E> {
     pub(super) rest: Option<(usize, Revision)>,
 }
 
-/// Collects the events that a watcher wants, up to the limits, without splitting a revision. `most` is an upper bound
-/// on the number of matching events, so that the search can stop early.
+/// Collects the events that a watcher wants, up to the limits. It never splits a revision that is complete in `events`.
+/// `most` is an upper bound on the number of matching events, so that the search can stop early.
 pub(super) fn collect<'a, E: Event + 'a>(
     events: impl Iterator<Item = &'a E>,
     wants: impl Fn(&E) -> bool,

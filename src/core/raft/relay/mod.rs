@@ -54,7 +54,7 @@ pub enum Relay {
     /// Learner to source: send the committed entries after this index.
     Want { request: RelayRequest, after: Index },
     /// Source to learner: committed entries, or none as a heartbeat. `silent_ticks` is the time since the source last
-    /// heard from the leader.
+    /// heard from the leader, directly or through its own source.
     Entries {
         request: RelayRequest,
         leader: NodeId,
