@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// The kinds of device. The first of these keys that a table has determines its kind. The list next to each kind holds
-/// the keys that it allows in addition to `RULES` or `SENSOR`.
+/// its own keys. Sensors also allow `SENSOR`, and all other kinds except counters also allow `RULES`.
 const KINDS: [(&str, &[&str]); 7] = [
     ("led", &["led"]),
     ("pwm", &["pwm", "line", "active-low", "period", "shortest-pulse", "longest-pulse"]),

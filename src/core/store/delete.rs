@@ -102,7 +102,7 @@ impl Apply<'_> {
     fn delete_held(&mut self, id: LeaseId) -> Result<(), Stop> {
         self.changes = self.course.done();
         let mut after = self.course.under_way().map(|UnderWay { after, .. }| after);
-        // The first key has no predecessor, so its distance is measured from the start of the table.
+        // The first key has no known predecessor, so it normally counts as far apart.
         let mut before = Vec::new();
         loop {
             let keys = self.view().lease_keys(id, after.as_deref(), KEYS_AT_A_TIME)?;

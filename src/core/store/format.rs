@@ -58,7 +58,7 @@ const SHORT_REV_BYTES_MAX: usize = 1 + 8 + 1 + 4;
 /// The longest run of zeros that one code can express.
 const ZEROS_MAX: usize = 127;
 
-/// Sorts after every row of `keys`, because it is longer than any user key.
+/// Sorts after every row of `keys`, because it is all 0xff and longer than any user key.
 pub(super) const END: [u8; limits::KEY_BYTES_MAX + 1] = [0xff; limits::KEY_BYTES_MAX + 1];
 
 /// One version of a key, without its value.

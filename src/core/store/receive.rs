@@ -11,8 +11,9 @@
 //! - A missing tombstone after c would bring a deleted put from before c back to life. The exception is when the
 //!   records up to c came from boards that had already removed everything up to that tombstone, including the put.
 //!
-//! So the sender's `reach` must be either at or before c, or at or before the lowest `done` of the boards that the
-//! records came from. Otherwise the receiver starts from scratch.
+//! So the sender's `reach` must be at or before the position that follows c. When a transfer resumes, it may instead
+//! be at or before the lowest `done` of the boards that the records came from. Otherwise the receiver starts from
+//! scratch.
 
 use serde::{Deserialize, Serialize};
 

@@ -31,7 +31,7 @@ pub(super) struct Sorted {
     second: Option<KeyRange>,
     in_second: bool,
     /// Only this many rows at the start of the range are sorted. The rest are only counted. This copies a quirk of
-    /// etcd: with a sort target but no sort order, it fetches only `limit + 1` keys before it sorts.
+    /// etcd: with a sort target but no sort order or filters, it fetches only `limit + 1` keys before it sorts.
     window: u64,
     /// The number of keys in this pass so far.
     seen: u64,

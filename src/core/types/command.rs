@@ -316,7 +316,7 @@ impl Command {
     }
 
     /// Decodes a command, and the auth revision at which a client's write was authorized. The revision is `None` if the
-    /// cluster itself wrote the command, or if it came from a version below level 4.
+    /// cluster itself wrote the command, or if the cluster was below level 4 when it was proposed.
     pub fn decode_allowed(bytes: &[u8]) -> Result<(Command, Option<u64>), DecodeError> {
         let (version, body) = match bytes.split_first() {
             Some((version @ (&VERSION | &WITH_REVISION), body)) => (*version, body),

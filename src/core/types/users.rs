@@ -169,8 +169,8 @@ impl AuthState {
         Ok(gate)
     }
 
-    /// Rejects a write that was authorized at an older auth revision. An `allowed_at` of 0 means that authentication
-    /// was disabled at the time.
+    /// If authentication is enabled, rejects a write that was authorized at an older auth revision. An `allowed_at` of
+    /// 0 means that authentication was disabled at the time.
     pub fn check_gate((is_enabled, revision): (bool, u64), allowed_at: u64) -> Result<(), AuthError> {
         match allowed_at {
             _ if !is_enabled => Ok(()),

@@ -27,8 +27,8 @@ use crate::system::{is_copied_on_write, overwrite_in_place, owner_only, rename, 
 /// Zeros are written in pieces of this size.
 const ZEROS_BYTES: usize = 64 << 10;
 
-/// A segment that is created in the background is synced in chunks of this size, which delay the WAL's own writes by at
-/// most 20 ms on a slow SD card.
+/// A segment that is created in the background is synced in chunks of this size, so that the WAL's own writes do not
+/// wait long. One chunk takes about 20 ms on a slow SD card.
 const AHEAD_BYTES: u64 = 128 << 10;
 
 /// A WAL directory and its open segment files.

@@ -68,7 +68,7 @@ impl Default for LmdbOptions {
 /// GiB there. If the database outgrew what the board can map, Solder would fail at every start.
 const MAP_BYTES_MAX: u64 = if usize::BITS == 32 { 1 << 30 } else { 1 << 46 };
 
-/// `Lmdb::open` is only `None` after reopening the file has failed, and that failure is fatal.
+/// `Lmdb::open` only stays `None` if replacing or reopening the file has failed, and that failure is fatal.
 const STILL_OPEN: &str = "the database is open";
 
 type Tables = [Database<'static, Bytes, Bytes>; Table::ALL.len()];
