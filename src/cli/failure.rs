@@ -54,7 +54,7 @@ impl Failure {
     }
 
     /// Converts a failed request. `told` formats the error in etcdctl's wording. If the connection itself failed, the
-    /// message gives troubleshooting advice instead.
+    /// message gives troubleshooting advice instead. A write with an unknown outcome normally still goes to `told`.
     pub(super) fn call(
         status: Status,
         error: &ClientError,

@@ -101,7 +101,7 @@ pub(super) async fn with_turn<T>(
 /// The delay between retries while the cluster has no leader.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Joins the queue of waiters. If `longest_wait` is set, retries transient errors for that long.
+/// Grants the lease with which to queue. If `longest_wait` is set, retries transient errors for that long.
 async fn begin<'a>(
     session: &'a Session,
     name: &OsString,

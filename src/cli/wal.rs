@@ -166,8 +166,8 @@ fn beyond_help(error: &WalError) -> String {
     }
 }
 
-/// Allows salvage only for a sole voter. In a larger cluster, a voter that loses committed entries would contradict its
-/// earlier votes and acknowledgements.
+/// Allows salvage only if the cluster has exactly one voter. With more voters, a voter that loses committed entries
+/// would contradict its earlier votes and acknowledgements.
 fn check_alone(plan: &Plan) -> Result<(), String> {
     match plan.kept.members.voters.len() {
         1 => Ok(()),

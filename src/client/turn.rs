@@ -64,8 +64,8 @@ impl<'a> Turn<'a> {
         Ok(Turn { client, lease, ttl, asked, queue, key, value, moved: Signal::new() })
     }
 
-    /// Keeps the lease alive, and must be polled continuously. Returns when the lease has expired, or is about to
-    /// expire because it could not be renewed.
+    /// Keeps the lease alive, and must be polled continuously. Returns when the lease has expired or was revoked, or
+    /// is about to expire because it could not be renewed.
     pub async fn lost(&self) -> ClientError {
         let mut keep_alive = KeepAlive::granted(self.client, self.lease, self.asked, self.ttl);
         let mut known = self.client.moves();

@@ -35,7 +35,8 @@ const REMOVED: [&str; 2] = ["was removed from the cluster", "has already been bo
 
 /// Restarts the service and waits until the board is a member.
 ///
-/// Fails only if retrying cannot help. `had_data` means that the board may be a member of another cluster.
+/// Keeps waiting while the server retries. Fails if the board can never join, or if the service fails or does not
+/// respond. `had_data` means that the board may be a member of another cluster.
 pub(super) fn restart_and_wait(unit: &Unit, settings: &Settings, had_data: bool) -> Result<Joined, Refused> {
     let restart = unit.restart()?;
     let client = waiting::client(settings)?;

@@ -48,7 +48,7 @@ impl<'a> Leases<'a> {
         }
     }
 
-    /// Ensures that the target has this lease. Returns false if the lease has expired at the source.
+    /// Ensures that the target has this lease. Returns false if the lease has expired or was revoked at the source.
     pub(super) async fn bring(&mut self, id: i64) -> Result<bool, Halt> {
         if self.moved.contains_key(&id) {
             return Ok(true);

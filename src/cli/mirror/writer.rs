@@ -62,7 +62,7 @@ impl<'a> Writer<'a> {
         self.leases.is_some()
     }
 
-    /// Returns the lease that a source key gets at the target, or `None` if the lease and its key have since expired.
+    /// Returns the lease that a source key gets at the target, or `None` if the lease and its key no longer exist.
     pub(super) async fn lease_of(&mut self, kv: &KeyValue) -> Result<Option<i64>, Halt> {
         self.keep_leases().await?;
         match &mut self.leases {

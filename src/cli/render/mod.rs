@@ -224,7 +224,8 @@ impl Keeper<'_> {
     }
 }
 
-/// Waits until the keys must be read again. Returns true if they changed, and false if the watch failed.
+/// Waits until the keys must be read again. Returns true if they changed or their history was compacted, and false if
+/// the watch failed.
 async fn keys_changed(client: &Client, reads: &Reads) -> bool {
     if reads.ranges.is_empty() {
         return pending().await;

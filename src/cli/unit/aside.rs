@@ -29,7 +29,8 @@ pub(in crate::cli) struct Aside {
 }
 
 /// Replaces `dir` with a new directory that belongs to `owner`. `fill` must create and populate the directory at the
-/// path that it is given. If `fill` fails, `dir` is unchanged. If `dir` is an empty mount point, `fill` is given `dir`.
+/// path that it is given. If `fill` fails, `dir` is unchanged. The exception is an empty mount point: `fill` is given
+/// `dir` itself, and a failure can leave files there.
 pub(in crate::cli) fn replace(
     dir: &Path,
     owner: (u32, u32),

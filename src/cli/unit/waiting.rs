@@ -14,7 +14,8 @@ use crate::{
 
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// A failed request is fatal once this long has passed since the first failed request.
+/// A server that has reported readiness should respond. So a failed request is fatal once this long has passed since
+/// the first failed request.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The result of one poll of the server.
