@@ -185,6 +185,7 @@ part_arm_core() {
 # These tests can use real timeouts, so they must not run at idle priority.
 # Tests in which servers and clients race are left out, because emulation changes the race.
 part_arm_servers() {
-    step arm_test --lib
+    # Some unit tests start programs. The emulator's fork is not safe while other threads are busy.
+    step arm_test --lib -- --test-threads=1
     step arm_test --test integration -- config:: joining::simulation:: project::fuzz:: storage::wal_files::
 }
