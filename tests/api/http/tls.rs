@@ -103,6 +103,8 @@ fn the_last_websocket_message_arrives_when_the_socket_was_full() {
     let mut clients = Vec::new();
     for messages in 1..=32 {
         let mut client = connect(&server);
+        // Otherwise, the kernel enlarges the buffer until all messages fit.
+        rustix::net::sockopt::set_socket_recv_buffer_size(&client.sock, 32 << 10).expect("a socket");
         client.write_all(upgrade).expect("the server reads");
         assert!(answer(&mut client).0.starts_with("HTTP/1.1 101"));
         client.write_all(&request.repeat(messages)).expect("the server reads");
