@@ -135,8 +135,9 @@ async fn by_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(), Error> {
     let mut groups: Vec<String> = Vec::new();
     loop {
         // Avahi immediately tells other machines that the old records were removed.
-        for group in &groups {
-            bus.call(of_group(group, "Reset"), Body::default()).await?;
+        // Groups are never reused, because avahi delays a group for minutes if it is committed often in a short time.
+        for group in groups.drain(..) {
+            bus.call(of_group(&group, "Free"), Body::default()).await?;
         }
         if let Some(wanted) = names.get() {
             add(bus, &mut groups, &wanted).await?;
@@ -153,14 +154,12 @@ async fn by_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(), Error> {
     }
 }
 
-/// Adds the records to these groups, which are empty, and to as many new ones as are needed.
+/// Publishes the records in as many new groups as are needed, and appends those to `groups`.
 async fn add(bus: &mut Bus, groups: &mut Vec<String>, wanted: &Wanted) -> Result<(), Error> {
     let of_name = |name| wanted.networks.iter().map(move |network| (name, network));
     let records: Vec<(&String, &Network)> = wanted.names.iter().flat_map(of_name).collect();
-    for (place, records) in records.chunks(RECORDS_MAX).enumerate() {
-        if place == groups.len() {
-            groups.push(bus.call(of_server("EntryGroupNew"), Body::default()).await?.body().text()?);
-        }
+    for records in records.chunks(RECORDS_MAX) {
+        let group = bus.call(of_server("EntryGroupNew"), Body::default()).await?.body().text()?;
         for (name, network) in records {
             // Interface indexes always fit in an `i32`.
             let card = i32::try_from(network.card).unwrap_or(ALL);
@@ -169,9 +168,10 @@ async fn add(bus: &mut Bus, groups: &mut Vec<String>, wanted: &Wanted) -> Result
                 IpAddr::V4(address) => record.u16(TYPE_A).u32(TTL_S).bytes(&address.octets()),
                 IpAddr::V6(address) => record.u16(TYPE_AAAA).u32(TTL_S).bytes(&address.octets()),
             };
-            bus.call(of_group(&groups[place], "AddRecord"), record).await?;
+            bus.call(of_group(&group, "AddRecord"), record).await?;
         }
-        bus.call(of_group(&groups[place], "Commit"), Body::default()).await?;
+        bus.call(of_group(&group, "Commit"), Body::default()).await?;
+        groups.push(group);
     }
     Ok(())
 }

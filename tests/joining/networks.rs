@@ -77,7 +77,13 @@ fn a_service_is_found_in_each_network() {
         site.boards[0].use_real_time();
         site.serve(0, &[]);
         site.wait_until_serving(0);
-        (0..40).for_each(|number| add(&site, &format!("web{number}")));
+        for number in 0..40 {
+            add(&site, &format!("web{number}"));
+            // Publish the names one by one, which is often enough to trigger avahi's rate limit.
+            if has_avahi {
+                site.wait_for_log(0, &format!("is found in this network as web{number}.local"));
+            }
+        }
         let [here, there] = addresses.map(IpAddr::from);
         for name in ["web0.local", "web39.local"] {
             let question = [(name, Rtype::A)];
