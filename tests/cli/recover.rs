@@ -44,6 +44,14 @@ fn status(board: &Service) -> Value {
     serde_json::from_str(&board.run(&["status", "-w", "json"]).1).unwrap_or_default()
 }
 
+/// Waits until `status` reports no problem, and returns its output. A board that has just started may be catching up.
+fn healthy_status(board: &Service) -> String {
+    until_ok(TIMEOUT, || match board.run(&["status"]) {
+        (0, output, _) => Ok(output),
+        (_, output, errors) => Err(output + &errors),
+    })
+}
+
 fn wait_for(board: &Service, code: &str) {
     until_ok(TIMEOUT, || {
         Some(status(board)["conditions"].to_string()).filter(|all| !all.contains(code)).map_or(Ok(()), Err)
@@ -72,7 +80,7 @@ fn recover(board: &Service) -> String {
 #[test]
 fn the_second_of_two_boards_continues_and_the_first_rejoins() {
     let [kitchen, hall] = cluster(["kitchen", "hall"]);
-    let text = hall.ok(&["status"]);
+    let text = healthy_status(&hall);
     assert!(
         text.contains("Writes stop if kitchen fails") && text.contains("Any always-on machine"),
         "{text}"
@@ -101,7 +109,7 @@ fn the_second_of_two_boards_continues_and_the_first_rejoins() {
     assert_eq!(hall.ok(&["get", "--prefix", "devices/"]), "devices/kitchen/fan/set\noff\n");
     assert!(revision(&hall) > before + 1_000_000);
     refused(&hall, &["get", "k", &format!("--rev={before}")], "compacted");
-    assert!(!hall.ok(&["status"]).contains("--fresh"), "this is the only copy of the data");
+    assert!(!healthy_status(&hall).contains("--fresh"), "this is the only copy of the data");
 
     // The old voter has a quorum by itself, and another CA.
     kitchen.systemctl("restart");
