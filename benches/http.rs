@@ -20,7 +20,7 @@ use rustix::{
     time::{ClockId, clock_gettime},
 };
 use smol::{LocalExecutor, channel as messages};
-use solder::http::*;
+use solder_server::http::*;
 
 const REQUEST: &[u8] =
     b"POST /v3/kv/range HTTP/1.1\r\nHost: 127.0.0.1:2379\r\nUser-Agent: bench\r\nAccept: */*\r\n\

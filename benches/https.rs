@@ -13,13 +13,15 @@ use std::{
 
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use smol::LocalExecutor;
-use solder::{
-    api::{self, Api},
+use solder_base::tls::{Listening, NO_CLOCK, Trust};
+use solder_client::{
     client::{Client, Endpoint, Options, Security},
-    http::{self, Listener},
-    member,
     rpc::PutRequest,
-    tls::{Listening, NO_CLOCK, Trust},
+};
+use solder_node::member;
+use solder_server::{
+    api::{self, Api},
+    http::{self, Listener},
 };
 
 const PUTS: u32 = 3000;
@@ -34,10 +36,11 @@ fn main() {
     let security = Security::new(&Trust::Any, None, None).expect("no files");
     let secure: Endpoint = format!("https://127.0.0.1:{port}").parse().expect("an endpoint");
     let secure = secure.secured(&Arc::new(security));
-    let made = async_io::block_on(
-        client(&plain)
-            .access_new(&solder::rpc::AccessNewRequest { name: "bench".into(), ..Default::default() }),
-    );
+    let made =
+        async_io::block_on(client(&plain).access_new(&solder_client::rpc::AccessNewRequest {
+            name: "bench".into(),
+            ..Default::default()
+        }));
     let url = made.expect("it serves").url;
     let secret = url.split(['#', '.']).find(|part| part.len() == 32).expect("a secret").to_owned();
     let security =

@@ -9,7 +9,7 @@ use std::{
 };
 
 use smol::LocalExecutor;
-use solder::{
+use solder_client::{
     client::{Client, ClientError, Options},
     rpc::{PutRequest, RangeRequest},
 };

@@ -9,10 +9,8 @@ use async_io::block_on;
 use futures_lite::future;
 use rustix::time::{ClockId, clock_gettime};
 use smol::LocalExecutor;
-use solder::{
-    member::{self, Member, Options},
-    types::{Command, KeyRange, PutRequest, RangeRequest},
-};
+use solder_base::types::{Command, KeyRange, PutRequest, RangeRequest};
+use solder_node::member::{self, Member, Options};
 
 #[derive(Clone, Copy)]
 enum Load {

@@ -12,7 +12,7 @@ mod simulator;
 use std::time::Instant;
 
 use simulator::knobs::{Knobs, SECOND};
-use solder::types::Bugs;
+use solder_base::types::Bugs;
 
 /// The number of replicas, and of operations per simulated second.
 const CASES: [(u64, u64); 5] = [(1, 20), (3, 20), (3, 200), (5, 20), (7, 20)];

@@ -23,13 +23,11 @@ use rustix::{
     fs::{Advice, fadvise, statfs},
     time::{ClockId, clock_gettime},
 };
-use solder::{
-    store::{Backend, Lmdb, LmdbOptions, Options, RangeCursor, SliceLimits, Store},
-    types::{
-        Bytes, ClusterId, Command, Entry, EntryId, Index, KeyRange, Membership, NodeId, Payload, ProposalId,
-        PutRequest, RangeRequest,
-    },
+use solder_base::types::{
+    Bytes, ClusterId, Command, Entry, EntryId, Index, KeyRange, Membership, NodeId, Payload, ProposalId,
+    PutRequest, RangeRequest,
 };
+use solder_core::store::{Backend, Lmdb, LmdbOptions, Options, RangeCursor, SliceLimits, Store};
 
 const VALUE_BYTES: usize = 128;
 /// Each figure is the median of this many rounds.

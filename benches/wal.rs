@@ -12,13 +12,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use solder::{
-    types::{
-        Bugs, ClusterId, Command as Asked, Entry, EntryId, Index, Membership, NodeId, Payload, ProposalId,
-        PutRequest,
-    },
-    wal::{Directory, Known, Options, Record, Wal},
+use solder_base::types::{
+    Bugs, ClusterId, Command as Asked, Entry, EntryId, Index, Membership, NodeId, Payload, ProposalId,
+    PutRequest,
 };
+use solder_core::wal::{Directory, Known, Options, Record, Wal};
 
 #[path = "../tests/support/sim_disk.rs"]
 pub mod sim_disk;
@@ -54,7 +52,7 @@ fn options() -> Options {
     }
 }
 
-fn open<D: solder::wal::Disk>(disk: D) -> Wal<D> {
+fn open<D: solder_core::wal::Disk>(disk: D) -> Wal<D> {
     let members = members();
     let known = Known { applied: Index(0), catching_up: false, members: &members };
     Wal::open(disk, options(), known, fastrand::Rng::with_seed(1)).expect("an empty disk").0
@@ -72,7 +70,7 @@ fn record(index: u64) -> Record {
 
 /// Writes `count` records, beginning with `index`, and syncs them as one group. Then releases the log up to `index`, as for a store
 /// that keeps up.
-fn group<D: solder::wal::Disk>(wal: &mut Wal<D>, index: u64, count: u64, members: &Membership) {
+fn group<D: solder_core::wal::Disk>(wal: &mut Wal<D>, index: u64, count: u64, members: &Membership) {
     let records: Vec<Record> = (index..index + count).map(record).collect();
     wal.write(&records, members).expect("room");
     wal.sync().expect("a good disk");

@@ -1,7 +1,7 @@
-//! The `solder` executable. The commands are implemented in the library's `cli` module.
+//! The `solder` executable. The crate `solder-cli` implements the commands.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    solder::cli::main()
+    solder_cli::main(option_env!("SOLDER_COMMIT"))
 }

@@ -6,10 +6,10 @@
 use std::fs;
 
 use sha2::{Digest, Sha256};
-use solder::{
+use solder_base::types::{ClusterId, Index, Membership, NodeId};
+use solder_core::{
     snapshot::{self, RestoreOptions},
     store::LmdbOptions,
-    types::{ClusterId, Index, Membership, NodeId},
     wal::{BLOCK, Directory, Inspector, Known, VERSION, peek},
 };
 use tempfile::TempDir;

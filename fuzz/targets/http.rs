@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use solder::http::{BadChunk, Caller, Chunked, Guard, Own, decode_path, decode_query, parse_head};
+use solder_server::http::{BadChunk, Caller, Chunked, Guard, Own, decode_path, decode_query, parse_head};
 
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 

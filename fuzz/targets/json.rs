@@ -1,6 +1,6 @@
 //! Fuzz targets for messages, as JSON and as protobuf.
 
-use solder::rpc::*;
+use solder_client::rpc::*;
 
 /// Decodes a JSON body and checks that the message survives a round trip. The first byte selects the type of the message.
 pub fn json_bodies(data: &[u8]) {
@@ -50,10 +50,10 @@ fn one<M: Message + Value>(body: &[u8]) {
 }
 
 fn proto<M: Message + Value>(body: &[u8]) {
-    match solder::rpc::proto::decode::<M>(body) {
+    match solder_client::rpc::proto::decode::<M>(body) {
         Ok(message) => {
-            let bytes = solder::rpc::proto::encode(&message);
-            let again: M = solder::rpc::proto::decode(&bytes).expect("it was written here");
+            let bytes = solder_client::rpc::proto::encode(&message);
+            let again: M = solder_client::rpc::proto::decode(&bytes).expect("it was written here");
             assert_eq!(encode(&again), encode(&message), "{bytes:02x?}");
             check_round_trip(&message);
         }

@@ -9,7 +9,7 @@ mod peer;
 mod raft;
 mod txn;
 
-use solder::types::Command;
+use solder_base::types::Command;
 
 pub use self::{
     disk::{snapshot_stream, wal_records},

@@ -9,13 +9,11 @@
 //!        40..ff  a message: | length | postcard(Envelope) |; bits of the step select the fields that are made plausible
 //! ```
 
-use solder::{
-    raft::{Envelope, Message, Node, Options, Refusal, Restored, Ticket},
-    types::{
-        Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload,
-        ProposalId, Term,
-    },
+use solder_base::types::{
+    Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
+    Term,
 };
+use solder_core::raft::{Envelope, Message, Node, Options, Refusal, Restored, Ticket};
 
 const ME: NodeId = NodeId(1);
 

@@ -1,6 +1,8 @@
 //! The text that `solder txn` reads.
 
-use solder::{cli::parse_txn, rpc::*, types::Bytes};
+use solder_base::types::Bytes;
+use solder_cli::parse_txn;
+use solder_client::rpc::*;
 
 use super::json::check_round_trip;
 

@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use solder::types::{Bytes, Revision};
+use solder_base::types::{Bytes, Revision};
 
 /// What a client asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]

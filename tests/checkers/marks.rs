@@ -3,7 +3,7 @@
 //! The judge is told of each mark that a sync has made durable, over all starts of the board, and how much of its log the board
 //! takes for committed when it starts. A member that finds no leader shows clients no more than that.
 
-use solder::types::{EntryId, Index};
+use solder_base::types::{EntryId, Index};
 
 use super::Verdict;
 

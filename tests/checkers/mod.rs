@@ -13,7 +13,7 @@
 //! ```
 //!
 //! A judge is told what has happened, and returns `Err` with the reason if that must not be. It uses the terms of
-//! `solder::types`, but none of the code under test, so that it cannot contain the same mistakes. A judge must never refuse a
+//! `solder_base::types`, but none of the code under test, so that it cannot contain the same mistakes. A judge must never refuse a
 //! legal run. Faults that it cannot find are listed at the top of its file.
 //!
 //! Not here: raft, wal, store, random numbers and clocks. Times are any numbers that the caller counts.

@@ -3,7 +3,7 @@
 //! The judge is asked repeatedly while time passes. It answers yes, not yet, or with an error that says what is missing after the
 //! limit.
 
-use solder::types::{Index, NodeId, Term};
+use solder_base::types::{Index, NodeId, Term};
 
 /// The state of one live member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

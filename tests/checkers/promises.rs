@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use solder::types::{EntryId, HardState, Index, Term};
+use solder_base::types::{EntryId, HardState, Index, Term};
 
 use super::Verdict;
 

@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use solder::types::{Entry, EntryId, Index, NodeId, Term};
+use solder_base::types::{Entry, EntryId, Index, NodeId, Term};
 
 use super::Verdict;
 

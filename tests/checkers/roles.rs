@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use solder::types::NodeId;
+use solder_base::types::NodeId;
 
 use super::Verdict;
 

@@ -3,7 +3,7 @@
 //! The truth grows during the run: whenever a member has applied something, the judge reads the member's history. The first
 //! member to report a revision determines it, and all others must agree.
 
-use solder::types::{Bytes, KeyRev, Revision};
+use solder_base::types::{Bytes, KeyRev, Revision};
 
 use super::Verdict;
 

@@ -3,7 +3,7 @@
 //! A watcher is checked at every delivery, so a failure names the delivery that was wrong. It remains the same watcher when it
 //! moves from member to member, and resumes from its own next revision.
 
-use solder::types::{KeyRange, Revision};
+use solder_base::types::{KeyRange, Revision};
 
 use super::{
     Verdict,

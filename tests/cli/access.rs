@@ -14,14 +14,11 @@ use std::{
 };
 
 use rustls::{ServerConnection, StreamOwned};
-use solder::{
-    peer::{BoardTls, ListenerTls},
-    tls::{Clock, Listening},
-};
+use solder_base::tls::{Clock, Listening};
+use solder_node::peer::{BoardTls, ListenerTls};
 
 use super::board::Board;
-use crate::support::server::Server;
-use crate::support::wait::until;
+use crate::support::{server::Server, wait::until};
 
 /// It can be reached by https, and has simulated lines.
 pub(crate) fn kitchen() -> Board {

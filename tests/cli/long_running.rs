@@ -3,7 +3,7 @@
 use std::{fs, process::Command};
 
 use rustix::process::Signal;
-use solder::{
+use solder_client::{
     client::{Client, ClientError, Options},
     rpc::WatchCreateRequest,
 };

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use solder::{
-    config,
-    device::{Failsafe, Level, Rules},
+use solder_control::device::{Failsafe, Level, Rules};
+use solder_edge::{
     devices::{Bias, Chips, Device, Drive, Kind, Source},
     mqtt::Tls,
 };
+use solder_server::config;
 use tempfile::TempDir;
 
 use super::{file, flags, machine, refusal, resolve, runner, settings};

@@ -3,11 +3,9 @@
 use std::{fs, path::Path, time::Duration};
 
 use clap::Parser;
-use solder::{
-    config::{self, Flags, Profile, Room, Settings, Surroundings},
-    logging,
-    member::{AutoCompaction, Autopilot},
-};
+use solder_base::logging;
+use solder_node::member::{AutoCompaction, Autopilot};
+use solder_server::config::{self, Flags, Profile, Room, Settings, Surroundings};
 use tempfile::TempDir;
 
 use crate::support::{golden, runner};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use solder::{config, services::Check};
+use solder_edge::services::Check;
+use solder_server::config;
 use tempfile::TempDir;
 
 use super::{file, flags, machine, refusal, resolve, settings};

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use solder::config::{Settings, Surroundings};
+use solder_server::config::{Settings, Surroundings};
 use tempfile::TempDir;
 
 use super::{machine, resolve};

@@ -2,17 +2,15 @@
 //!
 //! `SEED=n cargo test --test core lease::random` repeats one run, and `SEEDS=n` makes that many.
 
-use crate::support::seeds;
-
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
-use solder::{
-    lease::{self, Change, Lessor, Options, Renewal},
-    types::{Command, LeaseId, LeaseRemaining, Outcome, Revision, Term},
-};
+use solder_base::types::{Command, LeaseId, LeaseRemaining, Outcome, Revision, Term};
+use solder_core::lease::{self, Change, Lessor, Options, Renewal};
+
+use crate::support::seeds;
 
 const TERM: Term = Term(3);
 
@@ -219,7 +217,7 @@ fn the_effects_of_commands_on_leases() {
     );
     let full = record(&[(1, 2)]);
     assert_eq!(Change::of(&full.encode(), &Outcome::LeasesCheckpointed { revision }), Some(recorded(&full)));
-    let refused = Outcome::Refused(solder::types::Error::LeaseNotFound);
+    let refused = Outcome::Refused(solder_base::types::Error::LeaseNotFound);
     assert_eq!(Change::of(&revoke(1).encode(), &refused), None);
 }
 

@@ -1,7 +1,5 @@
 //! Tests of `solder-core` without sockets or servers. They are compiled with optimizations.
 
-extern crate solder_core as solder;
-
 mod devices;
 mod lease;
 mod raft;

@@ -5,9 +5,11 @@
 
 use std::{env, fs, path::Path, sync::Arc};
 
-use crate::support::skip;
-use solder::{store::*, types::*};
+use solder_base::types::*;
+use solder_core::store::*;
 use tempfile::TempDir;
+
+use crate::support::skip;
 
 /// Samples by the word size of the board that wrote them. The page size is 4096 bytes.
 const SAMPLES: [(u32, &str); 2] = [(64, "../../tests/data/0.1.0/db"), (32, "../../tests/data/0.1.0/db-32")];

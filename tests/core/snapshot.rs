@@ -10,10 +10,10 @@ use std::{
 };
 
 use sha2::{Digest, Sha256};
-use solder::{
+use solder_base::types::*;
+use solder_core::{
     snapshot::*,
     store::{self, *},
-    types::*,
     wal::{self, Directory, Known, Record, Wal},
 };
 use tempfile::TempDir;
@@ -359,14 +359,14 @@ fn the_restored_log_begins_where_the_store_ends() {
     let (_, recovered) = open(0xc2, 9).expect("whole");
     assert_eq!((recovered.start, recovered.entries), (applied, vec![next]));
 
-    let log = solder::replica::boot::Log {
+    let log = solder_core::replica::boot::Log {
         hard_state: recovered.hard_state,
         start: recovered.start,
         entries: Vec::new(),
         committed: None,
     };
     let store = Board::lmdb(&scene.data().join("db")).store;
-    let boot = solder::replica::boot::reconcile(&store, log).expect("no gap");
+    let boot = solder_core::replica::boot::reconcile(&store, log).expect("no gap");
     assert_eq!((boot.log_start, boot.restored.applied), (None, applied));
 }
 

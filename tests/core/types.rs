@@ -1,16 +1,16 @@
 //! Tests key ranges against a simple version of etcd's rules, and the encoding of commands.
 
-use crate::support::golden;
-
 use std::fmt::Write;
 
 use arbtest::arbitrary::{Arbitrary, Result, Unstructured};
 use arbtest::arbtest;
-use solder::types::{
+use solder_base::types::{
     AlarmAction, AlarmKind, AlarmRequest, Bytes, Command, Compare, CompareResult, CompareValue,
     DeleteRangeRequest, KeyRange, LeaseId, LeaseRemaining, NodeId, PutRequest, RangeRequest, Revision,
     SortOrder, SortTarget, Term, TxnOp, TxnRequest, limits,
 };
+
+use crate::support::golden;
 
 /// Few and short keys, so that equal keys and neighbours are common.
 fn key(u: &mut Unstructured<'_>) -> Result<Vec<u8>> {

@@ -12,7 +12,7 @@ use std::{
 
 use rustls::{ServerConnection, StreamOwned};
 use serde_json::Value;
-use solder::tls::{self, Clock};
+use solder_base::tls::{self, Clock};
 
 use super::commands::{is, lists, value};
 use crate::{

@@ -6,10 +6,10 @@ use std::{
 };
 
 use async_io::block_on;
-use solder::{
+use solder_base::types::{Bytes, Command, MemberRow, NodeId};
+use solder_node::{
     join::{JoinUrl, Way},
     peer::{BoardTls, JoinAnswer, JoinRequest, Joiner, ListedMember, MemberList, Pass, PeerUrl},
-    types::{Bytes, Command, MemberRow, NodeId},
 };
 use tempfile::TempDir;
 

@@ -323,7 +323,7 @@ fn each_condition_code_has_an_entry() {
     let guide = read(&root().join("docs/troubleshooting.md"));
     let entries: Vec<&str> =
         guide.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`')).collect();
-    let codes: BTreeSet<&str> = solder::rpc::conditions::ALL.iter().map(|(code, _)| *code).collect();
+    let codes: BTreeSet<&str> = solder_client::rpc::conditions::ALL.iter().map(|(code, _)| *code).collect();
     assert_eq!(entries.iter().copied().collect::<BTreeSet<_>>(), codes);
     assert_eq!(entries.len(), codes.len());
 }

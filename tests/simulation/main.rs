@@ -7,8 +7,6 @@
 //! SEEDS=0..500000 cargo test --profile soak --test simulation seeds   about an hour
 //! ```
 
-extern crate solder_core as solder;
-
 #[path = "../support/bugs.rs"]
 pub mod bugs;
 mod checker_tests;
@@ -32,7 +30,7 @@ use std::{
 };
 
 use simulator::{Failure, Report, knobs::Knobs};
-use solder::types::{Bug, Bugs};
+use solder_base::types::{Bug, Bugs};
 
 /// The seeds that run if the environment names no others.
 const SEEDS: Range<u64> = 0..400;

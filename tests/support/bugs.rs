@@ -1,6 +1,6 @@
 //! The deliberate bugs that the simulator of the store must find.
 
-use solder::types::Bug;
+use solder_base::types::Bug;
 
 pub const STORE_BUGS: [Bug; 17] = [
     Bug::VoteNotSynced,

@@ -1,4 +1,4 @@
-//! Holds a server at a point that it names (`solder::types::hold`), so that a test can look at it there or kill it.
+//! Holds a server at a point that it names (`solder_base::types::hold`), so that a test can look at it there or kill it.
 
 use std::{
     fs,

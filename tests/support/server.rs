@@ -26,7 +26,7 @@ use super::{
 /// A start takes well under a second; a slow machine, an emulator and a long log may need more.
 const START_MAX: Duration = Duration::from_secs(180);
 
-/// Servers divide their long waits by this factor: see `solder::types::scaled`. `tests/cluster/real_time.rs` tests the real durations.
+/// Servers divide their long waits by this factor: see `solder_base::types::scaled`. `tests/cluster/real_time.rs` tests the real durations.
 pub const SPEEDUP: u32 = 3;
 const SPEEDUP_VARIABLE: &str = "SOLDER_TEST_SPEEDUP";
 

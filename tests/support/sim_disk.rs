@@ -15,7 +15,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use solder::wal::{BLOCK, Disk, Slot};
+use solder_core::wal::{BLOCK, Disk, Slot};
 
 const SECTOR: usize = 512;
 

@@ -28,7 +28,7 @@ mod watch;
 
 use std::time::Duration;
 
-use crate::types::{Bugs, Bytes, MembershipChange, NodeId};
+use solder_base::types::{Bugs, Bytes, MembershipChange, NodeId};
 
 pub use self::{
     sentence::{Contact, awaited, span},

@@ -2,8 +2,9 @@
 
 use std::{cmp::Reverse, time::Duration};
 
+use solder_base::types::{Bug, NodeId};
+
 use super::{Member, Settings, Step, odd, sentence};
-use crate::types::{Bug, NodeId};
 
 /// How many learners test their connections at a time. Each connects to the voters and to the other tested learners, so
 /// the limit keeps these extra connections few, even in a cluster of a hundred boards.

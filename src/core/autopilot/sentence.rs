@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use solder_base::types::notes::{NO_ANSWER_YET, NOT_REACHED};
+
 use super::{Member, Step, plan::Plan};
-use crate::types::notes::{NO_ANSWER_YET, NOT_REACHED};
 
 /// Why the change is made.
 pub(super) fn of_step(plan: &Plan<'_>, step: Step) -> String {

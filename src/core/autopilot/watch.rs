@@ -8,8 +8,9 @@
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
+use solder_base::types::NodeId;
+
 use super::{Advice, Member, STEADY, Settings, Sighting, plan::Plan, sentence};
-use crate::types::NodeId;
 
 /// Autopilot's observations. One instance lives as long as the process.
 #[derive(Clone, Debug, Default)]

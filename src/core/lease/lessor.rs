@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::types::{Command, LeaseId, LeaseRemaining, Term};
+use solder_base::types::{Command, LeaseId, LeaseRemaining, Term};
 
 use super::{Change, Options, PACE, queue::Queue};
 

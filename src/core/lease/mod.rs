@@ -25,7 +25,7 @@ use std::time::Duration;
 
 pub use lessor::{Lessor, Renewal};
 
-use crate::types::{Command, LeaseId, LeaseRemaining, Outcome};
+use solder_base::types::{Command, LeaseId, LeaseRemaining, Outcome};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::types::LeaseId;
+use solder_base::types::LeaseId;
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {

@@ -14,7 +14,7 @@
 //! be valid and are kept. Otherwise the log diverges from the committed log at or before S. It then has no committed
 //! entry that the store lacks, and is discarded.
 
-use crate::types::{EntryId, Index, Membership, NodeId};
+use solder_base::types::{EntryId, Index, Membership, NodeId};
 
 use super::{Node, membership::Members, node::State};
 

@@ -21,7 +21,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{Bug, EntryId, HardState, NodeId, Term};
+use solder_base::types::{Bug, EntryId, HardState, NodeId, Term};
 
 use super::{Envelope, Message, Node, leader::Leader, node::State, quorum};
 

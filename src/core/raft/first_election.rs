@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::types::NodeId;
+use solder_base::types::NodeId;
 
 use super::{Node, quorum};
 

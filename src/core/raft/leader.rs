@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{Bug, Entry, EntryId, Index, NodeId, Payload};
+use solder_base::types::{Bug, Entry, EntryId, Index, NodeId, Payload};
 
 use super::{
     Message, Node, Notice, Refusal,

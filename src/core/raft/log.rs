@@ -19,7 +19,7 @@
 
 use std::collections::VecDeque;
 
-use crate::types::{Bug, Bugs, Entry, EntryId, Index, Term};
+use solder_base::types::{Bug, Bugs, Entry, EntryId, Index, Term};
 
 use super::{Ticket, queue::pop_front_if};
 
@@ -280,7 +280,7 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Payload;
+    use solder_base::types::Payload;
 
     /// A log that starts after `applied`, with entries of these terms.
     fn log(applied: EntryId, terms: &[u64]) -> Log {

@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 
-use crate::types::{Bytes, Entry, Index, Membership, MembershipChange, NodeId, Payload, ProposalId};
+use solder_base::types::{Bytes, Entry, Index, Membership, MembershipChange, NodeId, Payload, ProposalId};
 
 use super::{
     Message, Node, Refusal,

@@ -7,8 +7,9 @@ use serde::{
     Deserialize, Deserializer, Serialize,
     de::{Error as _, SeqAccess, Visitor},
 };
-
-use crate::types::{Bytes, Entry, EntryId, Error, Index, MembershipChange, NodeId, ProposalId, Term, limits};
+use solder_base::types::{
+    Bytes, Entry, EntryId, Error, Index, MembershipChange, NodeId, ProposalId, Term, limits,
+};
 
 /// A message with its addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,7 +170,7 @@ impl From<Refusal> for Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Payload;
+    use solder_base::types::Payload;
 
     #[test]
     fn an_append_with_too_many_entries_is_refused() {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::types::{
+use solder_base::types::{
     Bytes, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term, limits,
 };
 

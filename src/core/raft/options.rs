@@ -1,6 +1,6 @@
 //! The inputs for creating a node: its configuration, and the state restored from disk.
 
-use crate::types::{Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, Starts};
+use solder_base::types::{Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, Starts};
 
 /// The configuration of a node. The caller decides the length of a tick.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! Collects the parts of the next `Ready`, and puts it together.
 
-use crate::types::NodeId;
+use solder_base::types::NodeId;
 
 use super::{Envelope, Node, Notice, Persist, ReadReady, Ready, Refused, node::State};
 

@@ -18,7 +18,7 @@
 
 use std::collections::VecDeque;
 
-use crate::types::{EntryId, Index, NodeId};
+use solder_base::types::{EntryId, Index, NodeId};
 
 use super::{Message, Options, PeerStatus, log::Log, queue::pop_front_if};
 

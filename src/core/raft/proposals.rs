@@ -16,7 +16,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::types::{NodeId, ProposalId};
+use solder_base::types::{NodeId, ProposalId};
 
 /// How many lives of a member are remembered, at 150 bytes each. A late message from a forgotten life would be accepted
 /// as new, but no member restarts eight times while one of its messages is in flight.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::types::NodeId;
+use solder_base::types::NodeId;
 
 /// The greatest value that a majority of `voters` has reached.
 pub(super) fn reached<T: Ord + Copy>(voters: &BTreeSet<NodeId>, value: impl Fn(NodeId) -> T) -> Option<T> {

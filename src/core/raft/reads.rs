@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use crate::types::{Bug, Bugs, Index, NodeId, ProposalId};
+use solder_base::types::{Bug, Bugs, Index, NodeId, ProposalId};
 
 use super::{Message, Node, ReadReady, Refusal, node::State, queue::pop_front_if, quorum};
 

@@ -1,6 +1,6 @@
 //! The output of a node: the work that its caller must do. The field comments define the required order.
 
-use crate::types::{Entry, EntryId, Error, HardState, Index, NodeId, ProposalId};
+use solder_base::types::{Entry, EntryId, Error, HardState, Index, NodeId, ProposalId};
 
 use super::Envelope;
 

@@ -11,7 +11,7 @@
 //!   about the future. Leadership rests on the voters' durable votes. If this node forgets the term, the previous
 //!   leader still cannot get a quorum.
 
-use crate::types::{Bug, Entry, EntryId, Index, NodeId, Payload, Term};
+use solder_base::types::{Bug, Entry, EntryId, Index, NodeId, Payload, Term};
 
 use super::{
     Message, Node, Notice,

@@ -20,7 +20,7 @@
 //! A leader that runs an older version ignores the message and keeps sending entries. The member with the full disk
 //! then lists itself as overfilled.
 
-use crate::types::{EntryId, Index, NodeId};
+use solder_base::types::{EntryId, Index, NodeId};
 
 use super::{Message, Node, node::State, progress::Stage, quorum};
 

@@ -85,8 +85,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-
-use crate::types::{
+use solder_base::types::{
     Bug, Bugs, EntryId, HardState, Index, Membership, NodeId, ProposalId, Start, Starts, Term,
 };
 

@@ -9,7 +9,7 @@
 //!   space would pass leadership back and forth.
 //! - There is a quorum without this board, since its disk may be unable to store even a vote.
 
-use crate::types::{Error, Index, NodeId};
+use solder_base::types::{Error, Index, NodeId};
 
 use super::{
     Message, Node,

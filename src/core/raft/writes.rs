@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use crate::types::{HardState, Index, NodeId};
+use solder_base::types::{HardState, Index, NodeId};
 
 use super::{Ticket, queue::pop_front_if};
 

@@ -1,12 +1,9 @@
 //! Reconciles the WAL and the store after a restart.
 
-use crate::{
-    raft::Restored,
-    store::Store,
-    types::{Entry, EntryId, HardState, Starts},
-};
+use solder_base::types::{Entry, EntryId, HardState, Starts};
 
 use super::jobs;
+use crate::{raft::Restored, store::Store};
 
 /// The contents of the WAL at startup.
 #[derive(Clone, Debug)]
@@ -85,10 +82,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::{
-        store::{Options, Twin},
-        types::{Bugs, ClusterId, Index, Membership, NodeId, Payload, Term},
-    };
+    use crate::store::{Options, Twin};
+    use solder_base::types::{Bugs, ClusterId, Index, Membership, NodeId, Payload, Term};
 
     fn entry(term: u64, index: u64) -> Entry {
         Entry { id: EntryId::new(term, index), payload: Payload::Empty }

@@ -28,13 +28,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    raft::Node,
-    store::TransferBase,
-    types::{EntryId, KeyRev, NodeId},
-};
+use solder_base::types::{EntryId, KeyRev, NodeId};
 
 use super::{Effect, Options, PeerMessage, Piece, Session, TransferDone, TransferJob, TransferMessage};
+use crate::{raft::Node, store::TransferBase};
 
 /// The leader's side: the members that it brings up to date.
 #[derive(Debug)]

@@ -6,10 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::{
-    raft::{Envelope, Node, Persist, Ready, Refusal, Role, Ticket},
-    types::{Bytes, EntryId, Error, Index, MembershipChange, NodeId, Outcome, ProposalId, Term},
-};
+use solder_base::types::{Bytes, EntryId, Error, Index, MembershipChange, NodeId, Outcome, ProposalId, Term};
 
 use super::{
     Answer, Append, Effect, Event, PeerMessage, RequestId, TransferDone,
@@ -20,6 +17,7 @@ use super::{
     reads::Reads,
     waiting::{Kind, Waiting},
 };
+use crate::raft::{Envelope, Node, Persist, Ready, Refusal, Role, Ticket};
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -228,7 +226,7 @@ impl Replica {
     }
 
     fn propose(&mut self, request: RequestId, data: Bytes, effects: &mut Vec<Effect>) {
-        if data.len() > crate::types::limits::COMMAND_BYTES_MAX {
+        if data.len() > solder_base::types::limits::COMMAND_BYTES_MAX {
             let answer = Answer::Refused(Error::RequestTooLarge);
             return effects.push(Effect::Answer { request, answer });
         }

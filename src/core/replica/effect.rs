@@ -1,12 +1,12 @@
 //! The outputs of a `Replica`: the actions that its caller must perform.
 
+use solder_base::types::{Entry, EntryId, Error, HardState, Index, KeyRev, NodeId, Outcome};
+
+use super::{PeerMessage, Piece, RequestId, Session};
 use crate::{
     raft::{Notice, Ticket},
     store::TransferBase,
-    types::{Entry, EntryId, Error, HardState, Index, KeyRev, NodeId, Outcome},
 };
-
-use super::{PeerMessage, Piece, RequestId, Session};
 
 #[derive(Clone, Debug)]
 pub enum Effect {

@@ -1,14 +1,14 @@
 //! The inputs of a `Replica`, and the messages between members.
 
 use serde::{Deserialize, Serialize};
+use solder_base::types::{
+    Bytes, EntryId, Index, KeyRev, Membership, MembershipChange, NodeId, Outcome, ProposalId, Revision,
+};
 
 use super::{Question, Reply};
 use crate::{
     raft::{self, Memory, Ticket},
     store::{TransferBase, TransferSlice, TransferTail},
-    types::{
-        Bytes, EntryId, Index, KeyRev, Membership, MembershipChange, NodeId, Outcome, ProposalId, Revision,
-    },
 };
 
 /// Identifies a client's request until `Effect::Answer`. The caller chooses it.

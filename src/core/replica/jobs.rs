@@ -2,12 +2,10 @@
 //!
 //! `Replica` makes all decisions. These functions only carry them out.
 
-use crate::{
-    store::{Applying, ReceiveEnd, Store, StoreError, TransferId},
-    types::{Entry, EntryId, KeyRev, NodeId, Payload, ProposalId},
-};
+use solder_base::types::{Entry, EntryId, KeyRev, NodeId, Payload, ProposalId};
 
 use super::{Event, Piece, Session, TransferDone, TransferJob};
+use crate::store::{Applying, ReceiveEnd, Store, StoreError, TransferId};
 
 /// Applies the next entry. The returned event includes the outcome if `origin` proposed the entry. Returns `None` if
 /// only part of the entry was applied. Call again with the same entry once the store has space.

@@ -7,10 +7,9 @@
 //!
 //! A single voter needs no marks. It elects itself, which commits its whole log.
 
-use crate::{
-    raft::Node,
-    types::{EntryId, Index},
-};
+use solder_base::types::{EntryId, Index};
+
+use crate::raft::Node;
 
 #[derive(Debug)]
 pub(super) struct Marks {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::types::{Bytes, MembershipChange, ProposalId};
+use solder_base::types::{Bytes, MembershipChange, ProposalId};
 
 #[derive(Clone, Debug)]
 pub(super) enum Proposal {
@@ -96,7 +96,7 @@ impl PendingProposals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::NodeId;
+    use solder_base::types::NodeId;
 
     fn id(number: u64) -> ProposalId {
         ProposalId { origin: NodeId(1), number }

@@ -2,8 +2,7 @@
 //! Some go from the leader to other members. The replica only defines them. Its caller sends and answers them.
 
 use serde::{Deserialize, Serialize};
-
-use crate::types::{LeaseId, NodeId};
+use solder_base::types::{LeaseId, NodeId};
 
 /// A request to another member. Every request is safe to retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@
 //! A request covers only reads that arrived before it was first sent. It can be retried after a loss: it writes
 //! nothing, and the response to any copy is valid for all of its reads.
 
-use crate::types::{NodeId, ProposalId};
+use solder_base::types::{NodeId, ProposalId};
 
 #[derive(Debug, Default)]
 pub(super) struct Reads {

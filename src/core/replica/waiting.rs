@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::types::{Error, Index, NodeId, Outcome, ProposalId, Term};
+use solder_base::types::{Error, Index, NodeId, Outcome, ProposalId, Term};
 
 use super::{Answer, Effect, RequestId};
 

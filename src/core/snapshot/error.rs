@@ -2,10 +2,11 @@
 
 use std::{io, path::PathBuf};
 
+use solder_base::types::ClusterId;
+
 use super::format::VERSION;
 use crate::{
     store::{ReadError, StoreError},
-    types::ClusterId,
     wal::WalError,
 };
 

@@ -2,11 +2,11 @@
 
 use crc32fast::Hasher;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-
-use crate::{
-    store::{Lease, TransferTail},
-    types::{AlarmKind, Bytes, ClusterId, EntryId, LeaseId, Membership, NodeId, Revision, limits},
+use solder_base::types::{
+    AlarmKind, Bytes, ClusterId, EntryId, LeaseId, Membership, NodeId, Revision, limits,
 };
+
+use crate::store::{Lease, TransferTail};
 
 pub(super) const MAGIC: &[u8; 8] = b"SolderSn";
 

@@ -13,12 +13,14 @@ use std::{
 };
 
 use ring::digest::{Context, SHA256};
+use solder_base::{
+    system::rename,
+    types::{Entry, Index, Membership, NodeId, Payload},
+};
 
 use super::{Content, SnapshotCursor, SnapshotError, Summary, next_piece, verify};
 use crate::{
     store::{Applying, Lmdb, Options, Store, StoreError},
-    system::rename,
-    types::{Entry, Index, Membership, NodeId, Payload},
     wal::{self, Directory, Known},
 };
 

@@ -8,11 +8,10 @@ use std::{
     path::Path,
 };
 
+use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, NodeId, PRIVATE, RangeAt, RangeRequest};
+
 use super::{Block, Head, Reader, SnapshotError, stored};
-use crate::{
-    store::{Lease, RangeCursor, ReadError, RevRecord, SliceLimits, Store},
-    types::{Bytes, KeyRange, KeyRev, LeaseId, NodeId, PRIVATE, RangeAt, RangeRequest},
-};
+use crate::store::{Lease, RangeCursor, ReadError, RevRecord, SliceLimits, Store};
 
 const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 

@@ -8,6 +8,7 @@ use std::{
 
 use ring::digest::{Context, SHA256};
 use serde::de::DeserializeOwned;
+use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, Revision};
 
 use super::{
     SnapshotError,
@@ -16,10 +17,7 @@ use super::{
         crc, decode_items, padding_bytes,
     },
 };
-use crate::{
-    store::RevRecord,
-    types::{Bytes, ClusterId, EntryId, NodeId, Revision},
-};
+use crate::store::RevRecord;
 
 /// A part of the snapshot, in order. The head comes first.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -27,16 +27,19 @@ use std::{
     sync::Arc,
 };
 
+use solder_base::{
+    system::{rename, sync_directory},
+    types::{
+        Bugs, Bytes, ClusterId, EntryId, HardState, Index, KeyRev, LeaseId, Membership, NodeId, Revision,
+        USERS, is_private,
+    },
+};
+
 use super::{Block, Head, OwnKey, OwnKeys, Reader, SnapshotError};
 use crate::{
     store::{
         self, Lease, Lmdb, LmdbOptions, ReceiveEnd, RevRecord, Store, TransferBase, TransferSlice,
         TransferTail,
-    },
-    system::{rename, sync_directory},
-    types::{
-        Bugs, Bytes, ClusterId, EntryId, HardState, Index, KeyRev, LeaseId, Membership, NodeId, Revision,
-        USERS, is_private,
     },
     wal::{self, Directory, Known, Record, Wal, WalError},
 };

@@ -1,10 +1,9 @@
 //! Produces the snapshot stream in pieces, while the store continues to accept writes.
 
+use solder_base::types::{Revision, is_private};
+
 use super::format::{Counts, Encoder, Head, Kind};
-use crate::{
-    store::{ExportCursor, ReadError, SliceLimits, Store, TransferTail},
-    types::{Revision, is_private},
-};
+use crate::store::{ExportCursor, ReadError, SliceLimits, Store, TransferTail};
 
 /// The most rows that one piece looks at: a few milliseconds, because puts wait meanwhile.
 const ROWS_PER_PIECE: u32 = 512;

@@ -18,8 +18,9 @@
 //!
 //! Records are written before versions, so every leftover version has its record in the database.
 
+use solder_base::types::KeyRev;
+
 use super::{Backend, Row, Rows, Snapshot, Store, StoreError, Table, Transaction, format, versions};
-use crate::types::KeyRev;
 
 /// Deleting a record modifies about this many pages: its leaves in `revs` and `keys`, and their parents.
 const PAGES_PER_RECORD: u32 = 3;

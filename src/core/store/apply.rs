@@ -10,19 +10,19 @@
 //! - Later operations of a command see its earlier changes, because they read at `here()`.
 
 use crc32fast::Hasher;
+use solder_base::types::{
+    AlarmAction, AlarmKind, AlarmRequest, Command, EntryId, Error, KeyRev, LeaseId, LeaseRemaining, NodeId,
+    Outcome, PutOutcome, PutRequest, Revision, Term, limits,
+};
 
 use super::{
-    Lease, Snapshot, StoreError, Table, check, format,
-    format::Version,
+    Lease, Snapshot, StoreError, Table, check,
+    format::{self, Version},
     layer::{FAR_APART, Pending},
     learned::Learned,
     state::{AsOf, State},
     unfinished::{Course, Pace, UnderWay, Unfinished},
     view::{Found, View},
-};
-use crate::types::{
-    AlarmAction, AlarmKind, AlarmRequest, Command, EntryId, Error, KeyRev, LeaseId, LeaseRemaining, NodeId,
-    Outcome, PutOutcome, PutRequest, Revision, Term, limits,
 };
 
 /// The context for applying one entry, or one part of a large entry.

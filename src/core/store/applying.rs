@@ -1,6 +1,7 @@
 //! Applies log entries in order, and resumes commands that have paused.
 
 use crc32fast::Hasher;
+use solder_base::types::{Command, Entry, EntryId, Outcome, Payload};
 
 use super::{
     Store, StoreError, ahead,
@@ -8,7 +9,6 @@ use super::{
     state::AsOf,
     unfinished::{Course, Pace},
 };
-use crate::types::{Command, Entry, EntryId, Outcome, Payload};
 
 /// The result of applying an entry.
 #[derive(Debug)]

@@ -4,8 +4,9 @@
 //! There are two implementations: LMDB (`lmdb`), and an in-memory database for tests (`tests/support/twin.rs`). A
 //! backend does not interpret the bytes that it stores.
 
+use solder_base::types::{KeyRev, Revision};
+
 use super::StoreError;
-use crate::types::{KeyRev, Revision};
 
 /// The database's tables. Keys are ordered bytewise. The `format` module shows the layout of the rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::types::{
+use solder_base::types::{
     Bytes, Command, Compare, DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, RangeEnd,
     RangeRequest, TxnOp, TxnRequest, limits,
 };

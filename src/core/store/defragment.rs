@@ -8,8 +8,9 @@
 //! - Reads continue, except while `finish_defragment` swaps the files.
 //! - After a crash at any point, the database is either the old file or the new file. Both have the same contents.
 
+use solder_base::types::EntryId;
+
 use super::{Backend, Job, Store, StoreError, Usage, state};
-use crate::types::EntryId;
 
 /// A defragmentation job, which can be sent to the flush thread.
 #[derive(Debug)]

@@ -2,18 +2,18 @@
 //!
 //! The number of keys is unlimited, so they are read in batches, and the command may pause between any two keys.
 
+use solder_base::types::{
+    Bytes, DeleteOutcome, DeleteRangeRequest, Error, KeyRange, KeyRev, LeaseId, Outcome, RangeAt,
+    RangeRequest, Term,
+};
+
 use super::{
     StoreError, Table,
     apply::{Apply, Stop, need_term},
-    format,
-    format::Version,
+    format::{self, Version},
     layer::FAR_APART,
     unfinished::UnderWay,
     walk::{self, Bounds, Walk},
-};
-use crate::types::{
-    Bytes, DeleteOutcome, DeleteRangeRequest, Error, KeyRange, KeyRev, LeaseId, Outcome, RangeAt,
-    RangeRequest, Term,
 };
 
 /// The number of keys read in one batch.

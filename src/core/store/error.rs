@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf};
 
-use crate::types::{DecodeError, Error};
+use solder_base::types::{DecodeError, Error};
 
 /// A storage failure. Every variant except `Full` is fatal. Messages say where it happened and what to do.
 #[derive(Debug, thiserror::Error)]

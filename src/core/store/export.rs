@@ -9,8 +9,9 @@
 //!
 //! Pin the revision `ExportCursor::pinned` for the duration of the export, so that its records stay readable.
 
+use solder_base::types::{KeyRev, Revision};
+
 use super::{ReadError, RevRecord, SliceLimits, Store, Table, TransferTail, format, hash::readable};
-use crate::types::{KeyRev, Revision};
 
 /// The position of an export.
 #[derive(Debug)]

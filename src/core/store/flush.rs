@@ -16,6 +16,8 @@
 
 use std::{iter::Peekable, sync::Arc};
 
+use solder_base::types::{Bug, Index, Revision};
+
 use super::{
     Backend, Job, Store, StoreError, Table, Transaction, Usage,
     ahead::Ahead,
@@ -24,7 +26,6 @@ use super::{
     state::{self, AsOf},
     versions::Adding,
 };
-use crate::types::{Bug, Index, Revision};
 
 /// Removal may use `1 / REMOVAL_SHARE` of the page budget if the flush also writes a layer, and otherwise all of it.
 const REMOVAL_SHARE: u32 = 8;

@@ -46,9 +46,9 @@
 
 use crc32fast::Hasher;
 use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
+use solder_base::types::{Bytes, KeyRev, LeaseId, NodeId, Revision, limits};
 
 use super::{Record, StoreError};
-use crate::types::{Bytes, KeyRev, LeaseId, NodeId, Revision, limits};
 
 pub(super) const REV_BYTES: usize = 12;
 
@@ -391,7 +391,7 @@ mod tests {
 
     #[test]
     fn the_longest_key_fits_a_page_of_4_kib() {
-        let key: Vec<u8> = [0, 0xff].repeat(crate::types::limits::KEY_BYTES_MAX / 2);
+        let key: Vec<u8> = [0, 0xff].repeat(solder_base::types::limits::KEY_BYTES_MAX / 2);
         let longest = KeyRev { main: Revision(i64::MAX), sub: u32::MAX };
         assert_eq!(key_prefix(&key).len(), 1538);
         assert_eq!(version_key(&key, longest).len(), 1538 + SHORT_REV_BYTES_MAX);

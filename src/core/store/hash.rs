@@ -4,9 +4,9 @@
 //! progressed. Compacted records are skipped even if they are still in the database.
 
 use crc32fast::Hasher;
+use solder_base::types::{Error, KeyRev, Revision};
 
 use super::{ReadError, SliceLimits, Store, StoreError, Table, format, view::View};
-use crate::types::{Error, KeyRev, Revision};
 
 /// The progress of a hash computation.
 pub struct HashCursor {

@@ -1,7 +1,8 @@
 //! Reads the history for watches: all changes from a given revision on, in order.
 
+use solder_base::types::{Error, KeyRange, KeyRev};
+
 use super::{ReadError, RevRecord, SliceLimits, Store, StoreError, Table, format};
-use crate::types::{Error, KeyRange, KeyRev};
 
 pub struct HistorySlice {
     pub events: Vec<RevRecord>,

@@ -165,7 +165,7 @@ impl Filling {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::KeyRev;
+    use solder_base::types::KeyRev;
 
     fn record(key: &str, value_len: usize) -> (Vec<u8>, Vec<u8>) {
         (key.as_bytes().to_vec(), vec![b'v'; value_len])

@@ -1,14 +1,15 @@
 //! Reads and updates the `members` table. It has one row per member. Row 0 holds the cluster's settings, and the last
 //! row holds the users and roles.
 
+use solder_base::types::{
+    AuthChange, AuthState, AutopilotChange, Bytes, ClusterChange, ClusterRow, DecodeError, Error, MemberRow,
+    MembershipChange, NodeId, Outcome, RoleChange, USERS, check_users_size,
+};
+
 use super::{
     Store, StoreError, Table,
     apply::{Apply, Stop},
     format,
-};
-use crate::types::{
-    AuthChange, AuthState, AutopilotChange, Bytes, ClusterChange, ClusterRow, DecodeError, Error, MemberRow,
-    MembershipChange, NodeId, Outcome, RoleChange, USERS, check_users_size,
 };
 
 /// The id of the row with the cluster's settings.

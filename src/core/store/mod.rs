@@ -94,7 +94,7 @@ use self::{
     unfinished::Unfinished,
     view::View,
 };
-use crate::types::{
+use solder_base::types::{
     AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, LeaseId, Membership, NodeId, Revision, is_private,
 };
 

@@ -9,6 +9,10 @@
 
 use std::cell::RefMut;
 
+use solder_base::types::{
+    Error, KeyRange, KeyRev, RangeAt, RangeEnd, RangeRequest, Seen, SortOrder, SortTarget,
+};
+
 use super::{
     ReadError, Record, Records, RevRecord, Store, StoreError, check_range, format,
     hot::{Block, Filling},
@@ -18,7 +22,6 @@ use super::{
     view::{Found, View},
     walk::{self, Bounds, Walk},
 };
-use crate::types::{Error, KeyRange, KeyRev, RangeAt, RangeEnd, RangeRequest, Seen, SortOrder, SortTarget};
 
 /// The size limits of one slice. A slice always makes progress by at least one row, however large that row is.
 #[derive(Clone, Copy, Debug)]
@@ -127,29 +130,13 @@ impl Order {
     }
 }
 
-impl RangeRequest {
-    /// The maximum number of rows to return, if the request has a limit.
-    pub(super) fn rows_max(&self) -> Option<u64> {
-        u64::try_from(self.limit).ok().filter(|&limit| limit > 0)
-    }
-
-    pub(super) fn has_filters(&self) -> bool {
-        let bounds = [
-            self.min_mod_revision,
-            self.max_mod_revision,
-            self.min_create_revision,
-            self.max_create_revision,
-        ];
-        bounds.iter().any(|bound| bound.0 != 0)
-    }
-
-    pub(super) fn lets_through(&self, found: &Found) -> bool {
-        let (create, modified) = (found.version.create, found.rev.main);
-        (self.min_mod_revision.0 == 0 || modified >= self.min_mod_revision)
-            && (self.max_mod_revision.0 == 0 || modified <= self.max_mod_revision)
-            && (self.min_create_revision.0 == 0 || create >= self.min_create_revision)
-            && (self.max_create_revision.0 == 0 || create <= self.max_create_revision)
-    }
+/// Returns whether a row passes the request's revision filters.
+pub(super) fn passes_filters(request: &RangeRequest, found: &Found) -> bool {
+    let (create, modified) = (found.version.create, found.rev.main);
+    (request.min_mod_revision.0 == 0 || modified >= request.min_mod_revision)
+        && (request.max_mod_revision.0 == 0 || modified <= request.max_mod_revision)
+        && (request.min_create_revision.0 == 0 || create >= request.min_create_revision)
+        && (request.max_create_revision.0 == 0 || create <= request.max_create_revision)
 }
 
 impl Store {
@@ -446,7 +433,7 @@ impl Slice<'_> {
     /// Counts one more key, and returns whether it belongs in the response.
     fn admits(&mut self, found: &Found, given: &mut u64) -> bool {
         self.totals.count += 1;
-        if self.totals.more || !self.request.lets_through(found) {
+        if self.totals.more || !passes_filters(&self.request, found) {
             return false;
         }
         self.totals.more = self.request.rows_max().is_some_and(|max| *given == max);

@@ -16,6 +16,7 @@
 //! scratch.
 
 use serde::{Deserialize, Serialize};
+use solder_base::types::{EntryId, KeyRev, LeaseId};
 
 use super::{
     RevRecord, Store, StoreError, Table, Transaction, TransferBase, TransferSlice, TransferTail,
@@ -24,7 +25,6 @@ use super::{
     state::{self, AsOf, State},
     versions::{Adding, Versions},
 };
-use crate::types::{EntryId, KeyRev, LeaseId};
 
 /// The progress of an incoming transfer. It is stored in the database while the store catches up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

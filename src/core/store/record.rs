@@ -1,8 +1,7 @@
 //! The record types that reads of the store return.
 
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Bytes, KeyRev, LeaseId, Revision};
+use solder_base::types::{Bytes, KeyRev, LeaseId, Revision};
 
 /// One change of a key: a value or a tombstone (then value, create, version and lease are empty).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,8 @@
 //! Disaster recovery: turns the store of a lost cluster into the store of a new single-member cluster.
 
+use solder_base::types::{ClusterId, Membership, NodeId};
+
 use super::{Store, StoreError, Table, format, state};
-use crate::types::{ClusterId, Membership, NodeId};
 
 impl Store {
     /// Makes this the store of `cluster`, with `member` as its only member and no alarms. All other members are marked

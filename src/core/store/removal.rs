@@ -15,12 +15,12 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use solder_base::types::{Bug, Bugs, KeyRev, Revision};
 
 use super::{
     StoreError, Table, Transaction, format,
     versions::{self, Versions},
 };
-use crate::types::{Bug, Bugs, KeyRev, Revision};
 
 /// The maximum records examined in one slice, so that a long walk over live records does not delay a flush.
 const RECORDS_PER_SLICE: u32 = 4096;

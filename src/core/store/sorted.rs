@@ -12,13 +12,14 @@
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
+use solder_base::types::{KeyRange, RangeRequest, SortOrder, SortTarget};
+
 use super::{
     StoreError,
     range::Slice,
     view::Found,
     walk::{Bounds, Walk},
 };
-use crate::types::{KeyRange, RangeRequest, SortOrder, SortTarget};
 
 /// The memory overhead of a buffered row.
 const HELD_OVERHEAD_BYTES: u64 = 160;
@@ -159,7 +160,7 @@ impl Slice<'_> {
             sorted.bounds.after(walk.prefix());
             sorted.seen += 1;
             self.totals.count += u64::from(sorted.first_pass);
-            if in_window && self.request.lets_through(&found) {
+            if in_window && super::range::passes_filters(&self.request, &found) {
                 sorted.through += u64::from(sorted.first_pass);
                 let row = self.held(walk.prefix(), found)?;
                 if sorted.last.as_ref().is_none_or(|last| row > *last) {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use solder_base::types::{AlarmKind, ClusterId, EntryId, KeyRev, Membership, NodeId, Revision};
 
 use super::{
     Backend, ReceiveMark, Snapshot, StoreError, Table, Transaction, Usage,
@@ -13,7 +14,6 @@ use super::{
     removal::Progress,
     unfinished::Unfinished,
 };
-use crate::types::{AlarmKind, ClusterId, EntryId, KeyRev, Membership, NodeId, Revision};
 
 /// The on-disk format version. Increment it when the encoding of any row changes.
 ///

@@ -18,11 +18,11 @@
 //! receiver's cursor, the receiver starts from the beginning.
 
 use serde::{Deserialize, Serialize};
-
-use super::{Job, Lease, RevRecord, Store, StoreError, Table, format, removal::TransferId};
-use crate::types::{
+use solder_base::types::{
     AlarmKind, Bytes, ClusterId, EntryId, KeyRev, LeaseId, Membership, NodeId, Revision, limits,
 };
+
+use super::{Job, Lease, RevRecord, Store, StoreError, Table, format, removal::TransferId};
 
 /// How far removal has progressed on the sender. The receiver uses it to decide whether it can keep its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

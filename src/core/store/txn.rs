@@ -4,7 +4,10 @@
 //! 2. Every operation in the chosen branches is checked, puts first.
 //! 3. The operations are executed. The transaction can no longer be rejected at this point.
 
-use std::cmp::Ordering;
+use solder_base::types::{
+    Bytes, Compare, CompareValue, DeleteRangeRequest, Error, KeyRev, PutRequest, RangeAt, RangeEnd,
+    RangeRequest, TxnOp, TxnOutcome, TxnPart, TxnRequest,
+};
 
 use super::{
     StoreError,
@@ -12,37 +15,6 @@ use super::{
     view::Found,
     walk::{Bounds, Walk},
 };
-use crate::types::{
-    Bytes, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRev, PutRequest, RangeAt,
-    RangeEnd, RangeRequest, Revision, TxnOp, TxnOutcome, TxnPart, TxnRequest,
-};
-
-impl TxnRequest {
-    /// Returns whether either branch directly contains a put. Nested puts are ignored: members that run older versions
-    /// apply them despite a `NoSpace` alarm, so all members must. They are rejected before they are proposed instead,
-    /// using `puts`.
-    pub(super) fn puts_at_top(&self) -> bool {
-        self.ops().any(|op| matches!(op, TxnOp::Put(_)))
-    }
-
-    /// Returns whether either branch contains a put, at any depth.
-    pub fn puts(&self) -> bool {
-        self.ops().any(|op| match op {
-            TxnOp::Put(_) => true,
-            TxnOp::Txn(inner) => inner.puts(),
-            TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,
-        })
-    }
-
-    /// Returns whether either branch contains an operation other than a range.
-    pub fn writes(&self) -> bool {
-        self.ops().any(|op| !matches!(op, TxnOp::Range(_)))
-    }
-
-    fn ops(&self) -> impl Iterator<Item = &TxnOp> {
-        self.success.iter().chain(&self.failure)
-    }
-}
 
 /// The branch that a transaction's compares have chosen, with nested transactions resolved too.
 struct Path<'r> {
@@ -124,7 +96,7 @@ impl Apply<'_> {
             CompareValue::Lease(given) => version.lease.cmp(given),
             CompareValue::Value(given) => self.view().record_of(found)?.value.cmp(&given[..]),
         };
-        Ok(is(order, compare.result))
+        Ok(compare.result.accepts(order))
     }
 
     /// Checks the preconditions of a put.
@@ -182,28 +154,5 @@ impl Apply<'_> {
             TxnOp::DeleteRange(delete) => self.delete_range(delete).map(TxnPart::Delete),
             TxnOp::Txn(_) => unreachable!("a nested transaction is a step of its own"),
         }
-    }
-}
-
-impl Compare {
-    /// Evaluates the compare for a missing key. Its version, revisions and lease count as 0, and a value compare fails.
-    pub fn holds_without_key(&self) -> bool {
-        let order = match &self.value {
-            CompareValue::Version(given) => 0.cmp(given),
-            CompareValue::Create(given) | CompareValue::Mod(given) => Revision(0).cmp(given),
-            CompareValue::Lease(given) => 0.cmp(&given.0),
-            CompareValue::Value(_) => return false,
-        };
-        is(order, self.result)
-    }
-}
-
-fn is(order: Ordering, wanted: CompareResult) -> bool {
-    match wanted {
-        CompareResult::Equal => order.is_eq(),
-        CompareResult::NotEqual => order.is_ne(),
-        CompareResult::Greater => order.is_gt(),
-        CompareResult::Less => order.is_lt(),
-        CompareResult::Unknown => true,
     }
 }

@@ -22,9 +22,9 @@
 //! no work either, because the results of finished deletes and compares are remembered.
 
 use serde::{Deserialize, Serialize};
+use solder_base::types::{Bytes, EntryId};
 
 use super::layer::Pending;
-use crate::types::{Bytes, EntryId};
 
 /// A command yields to other requests after this many changes, which take a few milliseconds.
 const CHANGES_PER_PART: u32 = 1024;

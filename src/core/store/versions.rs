@@ -20,13 +20,13 @@
 //! - In format 1, every row holds a single version. Such rows are still valid, and later versions are added to them.
 
 use serde::de::DeserializeOwned;
+use solder_base::types::{KeyRev, Revision};
 
 use super::{
     StoreError, Table, Transaction,
     format::{self, Version},
     view::Found,
 };
-use crate::types::{KeyRev, Revision};
 
 /// The maximum size of the packed versions in one row. With the longest key, the row still fits into a 4 KiB page.
 const SEVERAL_BYTES_MAX: usize = 384;
@@ -256,10 +256,8 @@ mod tests {
     use fastrand::Rng;
 
     use super::*;
-    use crate::{
-        store::{Backend, Twin},
-        types::LeaseId,
-    };
+    use crate::store::{Backend, Twin};
+    use solder_base::types::LeaseId;
 
     const KEYS: [&[u8]; 3] = [b"a", b"a\0", b"boards/kitchen/lamp"];
 

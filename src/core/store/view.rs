@@ -1,12 +1,13 @@
 //! A merged view of the pending layers and the database. The newest layer wins, and deletion markers hide older rows.
 
+use solder_base::types::{KeyRev, LeaseId};
+
 use super::{
     Lease, Record, Row, Rows, Snapshot, StoreError, Table,
     format::{self, Version},
     layer::{Change, Layer, Pending},
     versions::Versions,
 };
-use crate::types::{KeyRev, LeaseId};
 
 #[derive(Clone, Copy)]
 pub(super) struct View<'a> {

@@ -1,11 +1,12 @@
 //! Iterates over the keys of a range as of one position in history, in either direction.
 
+use solder_base::types::{KeyRange, KeyRev, RangeEnd};
+
 use super::{
     Row, StoreError, Table, format,
     layer::FAR_APART,
     view::{Found, Merged, View},
 };
-use crate::types::{KeyRange, KeyRev, RangeEnd};
 
 /// The bounds of a walk, as prefixes of `keys`.
 #[derive(Clone, Debug, Default)]

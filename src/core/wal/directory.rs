@@ -20,9 +20,9 @@ use rustix::{
     fs::{Advice, fadvise},
     io::Errno,
 };
+use solder_base::system::{is_copied_on_write, overwrite_in_place, owner_only, rename, sync_directory};
 
 use super::disk::{Disk, Slot};
-use crate::system::{is_copied_on_write, overwrite_in_place, owner_only, rename, sync_directory};
 
 /// Zeros are written in pieces of this size.
 const ZEROS_BYTES: usize = 64 << 10;

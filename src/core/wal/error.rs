@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::types::{ClusterId, Index, NodeId};
+use solder_base::types::{ClusterId, Index, NodeId};
 
 use super::{
     disk::{Disk, Slot},

@@ -26,7 +26,7 @@
 //! The random seed ensures that neither stale data from an earlier use of the file nor bytes that a client puts into a
 //! value can pass as a valid batch.
 
-use crate::types::{ClusterId, EntryId, HardState, Membership, NodeId, Term};
+use solder_base::types::{ClusterId, EntryId, HardState, Membership, NodeId, Term};
 
 use super::format::{BLOCK, VERSION, VERSION_MIN, crc, u16_at, u32_at, u64_at};
 

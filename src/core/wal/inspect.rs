@@ -5,7 +5,7 @@
 //!
 //! Memory use is bounded by the largest batch.
 
-use crate::types::{Bugs, EntryId, HardState, Index, Membership, Payload};
+use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, Payload};
 
 use super::{
     batch::BatchHeader,

@@ -13,7 +13,7 @@
 //!
 //! Opening and reading the WAL is in `recovery`.
 
-use crate::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Membership, NodeId};
+use solder_base::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Membership, NodeId};
 
 use super::{
     NewSlot,
@@ -417,6 +417,6 @@ impl Packed {
 
 // An entry with the largest command, including ids and lengths, fits into the smallest segment that a board may have.
 const _: () = assert!(
-    crate::types::limits::COMMAND_BYTES_MAX + 4096
+    solder_base::types::limits::COMMAND_BYTES_MAX + 4096
         < Options::SEGMENT_BYTES_MIN as usize - BATCHES_AT as usize
 );

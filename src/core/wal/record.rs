@@ -13,8 +13,7 @@
 //! ```
 
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Entry, EntryId, HardState};
+use solder_base::types::{Entry, EntryId, HardState};
 
 /// One WAL record. The order of the variants is part of the on-disk format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +85,7 @@ impl Iterator for Records<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Payload;
+    use solder_base::types::Payload;
 
     #[test]
     fn the_bytes_of_an_entry() {

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::types::{Bug, Bugs, Entry, EntryId, HardState, Index, Membership};
+use solder_base::types::{Bug, Bugs, Entry, EntryId, HardState, Index, Membership};
 
 use super::{
     disk::{Disk, Slot},

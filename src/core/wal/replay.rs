@@ -2,7 +2,7 @@
 //!
 //! Entries that the store already has are dropped, so memory use depends on the unapplied entries, not on the WAL size.
 
-use crate::types::{Bug, Bugs, Entry, EntryId, HardState, Index};
+use solder_base::types::{Bug, Bugs, Entry, EntryId, HardState, Index};
 
 use super::record::Record;
 
@@ -101,7 +101,7 @@ impl Replay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Payload, Term};
+    use solder_base::types::{Payload, Term};
 
     fn entry(term: u64, index: u64) -> Record {
         Record::Entry(Entry { id: EntryId::new(term, index), payload: Payload::Empty })

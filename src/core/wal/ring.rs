@@ -14,7 +14,7 @@ use std::{
     io::{Error, ErrorKind},
 };
 
-use crate::types::Index;
+use solder_base::types::Index;
 
 use super::{
     NewSlot,

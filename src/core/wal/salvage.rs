@@ -14,7 +14,7 @@
 
 use std::io;
 
-use crate::types::Bugs;
+use solder_base::types::Bugs;
 
 use super::{
     disk::{Disk, Slot},

@@ -12,7 +12,7 @@
 //!
 //! This module only reads. Interpreting the records is left to `replay`.
 
-use crate::types::{Bug, Bugs};
+use solder_base::types::{Bug, Bugs};
 
 use super::{
     batch::{BATCH_HEADER_BYTES, BatchHeader, is_remnant},

@@ -11,7 +11,7 @@
 //! A slot without a readable header only counts as spare if none of its batches could belong to the chain or follow it.
 //! A header is synced before its segment's first batch, so a torn header can only be followed by zeros or stale data.
 
-use crate::types::{ClusterId, NodeId};
+use solder_base::types::{ClusterId, NodeId};
 
 use super::{
     batch::claimed_sequence,

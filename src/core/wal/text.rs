@@ -12,7 +12,7 @@
 
 use std::fmt;
 
-use crate::types::{
+use solder_base::types::{
     AuthChange, AutopilotChange, Bytes, Command, DeleteRangeRequest, Entry, HardState, Index, KeyRange,
     LeaseId, Membership, MembershipChange, NodeId, Payload, Permission, PutRequest, TxnOp, TxnRequest, hex,
 };
@@ -301,7 +301,7 @@ impl fmt::Display for super::inspect::Summary {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{
+    use solder_base::types::{
         AlarmAction, AlarmKind, AlarmRequest, EntryId, LeaseRemaining, ProposalId, RangeRequest, Revision,
         Term,
     };

@@ -12,7 +12,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::types::{KeyRange, KeyRev, Revision};
+use solder_base::types::{KeyRange, KeyRev, Revision};
 
 use super::{
     Event, Hub, Interest, Message, News,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::types::{KeyRev, Revision};
+use solder_base::types::{KeyRev, Revision};
 
 use super::{
     Event, Interest, StreamId, WatchId, WatchRequest,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::types::{Bytes, KeyRange};
+use solder_base::types::{Bytes, KeyRange};
 
 use super::{ranges::Ranges, slab::Slab};
 

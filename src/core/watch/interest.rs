@@ -2,7 +2,7 @@
 
 use std::cmp;
 
-use crate::types::{Bytes, KeyRange, RangeEnd};
+use solder_base::types::{Bytes, KeyRange, RangeEnd};
 
 /// The smallest range that holds all watched keys, and the smallest that holds all keys watched with previous values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

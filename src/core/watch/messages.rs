@@ -1,6 +1,6 @@
 //! Builds the next message of a stream, and chooses which of its watchers sends it.
 
-use crate::types::Revision;
+use solder_base::types::Revision;
 
 use super::{
     Event, Hub, Message, News, StreamId, WatchId,

@@ -43,7 +43,7 @@ pub use hub::{Hub, Options};
 pub use interest::Interest;
 pub use stream::StreamId;
 
-use crate::types::{Bytes, KeyRange, KeyRev, Revision};
+use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
 
 /// One change of a key, as the hub sees it. Cloning it must be cheap: a clone is another handle to the same event.
 pub trait Event: Clone {

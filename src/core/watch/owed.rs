@@ -9,7 +9,7 @@
 //!
 //! The store drops pinned history that is not fetched in time. The watcher is then told of the compaction.
 
-use crate::types::Revision;
+use solder_base::types::Revision;
 
 use super::{Event, Hub, index::Number};
 

@@ -11,7 +11,7 @@
 //!            [b, x)
 //! ```
 
-use crate::types::{KeyRange, RangeEnd};
+use solder_base::types::{KeyRange, RangeEnd};
 
 use super::slab::Slab;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::types::KeyRev;
+use solder_base::types::KeyRev;
 
 use super::{WatchId, index::Number};
 

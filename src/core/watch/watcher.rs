@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use crate::types::KeyRev;
+use solder_base::types::KeyRev;
 
 use super::{Event, WatchId, index::Group};
 

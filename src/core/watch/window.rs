@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::types::Revision;
+use solder_base::types::Revision;
 
 use super::Event;
 

@@ -72,7 +72,7 @@ fn maliciously_nested_documents() {
 
 #[test]
 fn a_lower_limit_of_operations_by_settings() {
-    let options = solder::api::Options { txn_ops_max: 2, ..Default::default() };
+    let options = solder_server::api::Options { txn_ops_max: 2, ..Default::default() };
     let server = Server::with(options);
     let ops = |count| {
         format!(r#"{{"success":[{}]}}"#, vec![r#"{"request_range":{"key":"YQ=="}}"#; count].join(","))

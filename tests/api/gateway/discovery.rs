@@ -6,7 +6,7 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use solder::api::{self, DiscoveryOptions};
+use solder_server::api::{self, DiscoveryOptions};
 
 use super::server::Server;
 use crate::support::http::Answer;

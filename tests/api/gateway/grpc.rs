@@ -12,10 +12,8 @@ use bytes::Bytes;
 use futures_lite::{AsyncRead as _, AsyncWrite as _, future};
 use h2::{RecvStream, SendStream, client::SendRequest};
 use http::{HeaderMap, Request};
-use solder::{
-    http::Limits,
-    rpc::{self, Message, Value, proto},
-};
+use solder_client::rpc::{self, Message, Value, proto};
+use solder_server::http::Limits;
 
 use super::server::{PATIENCE, Server};
 

@@ -20,7 +20,7 @@ fn fill(server: &Server) {
 
 /// Base64 of a text that is padded as needed, because its length does not matter.
 fn base64(text: &str) -> String {
-    let encoded = solder::rpc::encode(&solder::types::Bytes::from(text));
+    let encoded = solder_client::rpc::encode(&solder_base::types::Bytes::from(text));
     String::from_utf8(encoded).unwrap().trim_matches('"').to_owned()
 }
 

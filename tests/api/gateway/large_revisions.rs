@@ -24,7 +24,7 @@ fn wiped(server: &Server) -> i64 {
 
 fn solder_base64(text: &str) -> String {
     let mut out = Vec::new();
-    solder::rpc::base64(&mut out, text.as_bytes());
+    solder_client::rpc::base64(&mut out, text.as_bytes());
     String::from_utf8(out).unwrap().trim_matches('"').to_owned()
 }
 

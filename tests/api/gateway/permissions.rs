@@ -10,11 +10,9 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rustls::{ClientConnection, StreamOwned, pki_types::ServerName};
 use serde_json::{Value, json};
-use solder::{
-    api,
-    rpc::{AuthenticateRequest, Call as _, Kind, StreamCall as _, WatchRequest},
-    tls::Trust,
-};
+use solder_base::tls::Trust;
+use solder_client::rpc::{AuthenticateRequest, Call as _, Kind, StreamCall as _, WatchRequest};
+use solder_server::api;
 
 use super::server::Server;
 use crate::support::wait::until;

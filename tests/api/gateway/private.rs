@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
-use solder::api;
+use solder_server::api;
 
 use super::{
     permissions::unary_calls,

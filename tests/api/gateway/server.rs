@@ -11,13 +11,15 @@ use std::{
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde_json::{Value, json};
 use smol::LocalExecutor;
-use solder::{
-    api::{self, Api},
-    http::{self, Listener},
-    member::{self, Member},
-    services,
+use solder_base::{
     tls::{Listening, NO_CLOCK},
     types::{Command, LeaseId, PutRequest},
+};
+use solder_edge::services;
+use solder_node::member::{self, Member};
+use solder_server::{
+    api::{self, Api},
+    http::{self, Listener},
 };
 use tempfile::TempDir;
 
@@ -60,7 +62,7 @@ impl Server {
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
         let chain = vec![params.self_signed(&key).unwrap().der().clone()];
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-        let policy = solder::tls::Policy { requires_certificate: true, requires_tls13: false };
+        let policy = solder_base::tls::Policy { requires_certificate: true, requires_tls13: false };
         let config = Listening { chain, key, client_authorities, policy }.config(NO_CLOCK).unwrap();
         let certificate = Some(Arc::new(RwLock::new(Some(config))));
         Server::begin(options, false, certificate, http::Limits::default())
@@ -116,7 +118,7 @@ impl Server {
                 let names = Rc::new(services::OwnNames::default());
                 let settings = services::Settings::default();
                 let _services = inner.spawn(services::run(
-                    solder::member::Cluster::new(&member),
+                    solder_node::member::Cluster::new(&member),
                     settings,
                     folder,
                     requests,

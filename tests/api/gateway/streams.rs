@@ -124,7 +124,7 @@ fn server_sent_events() {
 #[test]
 fn a_snapshot_ends_with_its_hash() {
     use sha2::{Digest, Sha256};
-    use solder::rpc::{SnapshotResponse, StreamMessage, decode};
+    use solder_client::rpc::{SnapshotResponse, StreamMessage, decode};
 
     let server = Server::start();
     server.send("PUT", "/kv/a", &[], &vec![7; 100_000]);

@@ -15,11 +15,9 @@ use rcgen::{
 };
 use rustls::{ClientConnection, StreamOwned, pki_types::PrivatePkcs8KeyDer};
 use serde_json::{Value, json};
-use solder::{
-    api,
-    auth::{JwtKeys, Options},
-    tls::Trust,
-};
+use solder_base::tls::Trust;
+use solder_node::auth::{JwtKeys, Options};
+use solder_server::api;
 
 use super::{
     permissions::unary_calls,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use solder::api::{Count, Options, WearOptions};
+use solder_server::api::{Count, Options, WearOptions};
 
 use super::{exposition, server::Server};
 

@@ -1,6 +1,6 @@
 //! The answers that well-behaved clients get.
 
-use solder::http::*;
+use solder_server::http::*;
 
 use super::server::*;
 

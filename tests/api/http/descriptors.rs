@@ -14,7 +14,7 @@ use rustix::{
     time::{ClockId, clock_gettime},
 };
 use smol::{LocalExecutor, channel};
-use solder::http::*;
+use solder_server::http::*;
 
 use crate::support::runner;
 

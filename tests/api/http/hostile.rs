@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use solder::http::*;
+use solder_server::http::*;
 
 use super::server::*;
 use crate::support::{http::Connection, wait::until};

@@ -2,7 +2,7 @@
 //! has only one meaning.
 
 use fastrand::Rng;
-use solder::http::*;
+use solder_server::http::*;
 
 const CASES: u64 = 20_000;
 const HEAD_BYTES_MAX: usize = 16 * 1024;

@@ -1,6 +1,6 @@
 //! Requests that are refused, because a proxy could understand them in another way, or because they are too large.
 
-use solder::http::*;
+use solder_server::http::*;
 
 use super::server::*;
 

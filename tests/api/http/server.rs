@@ -11,7 +11,7 @@ use std::{
 
 use futures_lite::future::{block_on, or};
 use smol::{LocalExecutor, channel as messages};
-use solder::http::*;
+use solder_server::http::*;
 
 use crate::support::http::Connection;
 

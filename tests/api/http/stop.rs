@@ -2,7 +2,7 @@
 
 use std::{net::TcpStream, time::Duration};
 
-use solder::http::*;
+use solder_server::http::*;
 
 use super::server::*;
 

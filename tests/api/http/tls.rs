@@ -11,10 +11,8 @@ use rustls::{
     ClientConnection, StreamOwned,
     pki_types::{PrivatePkcs8KeyDer, ServerName},
 };
-use solder::{
-    http::{Certificate, Limits, Options},
-    tls::{Listening, NO_CLOCK, Trust},
-};
+use solder_base::tls::{Listening, NO_CLOCK, Trust};
+use solder_server::http::{Certificate, Limits, Options};
 
 use super::server::{LONG, Server};
 use crate::support::http::raw_header;

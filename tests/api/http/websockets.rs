@@ -8,7 +8,7 @@ use async_tungstenite::{
     tungstenite::{Message, protocol::CloseFrame},
 };
 use futures_lite::StreamExt;
-use solder::http::*;
+use solder_server::http::*;
 
 use super::server::*;
 use crate::support::http::Connection;

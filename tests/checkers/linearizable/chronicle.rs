@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
-use solder::types::{Bytes, Revision};
+use solder_base::types::{Bytes, Revision};
 
 use super::super::truth::Truth;
 

@@ -1,6 +1,6 @@
 //! Checks that reads of compacted revisions are refused, and no others.
 
-use solder::types::Revision;
+use solder_base::types::Revision;
 
 use super::super::{
     Verdict,

@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use solder::types::{Bytes, Revision};
+use solder_base::types::{Bytes, Revision};
 
 use super::{
     super::Verdict,

@@ -1,6 +1,6 @@
 //! Compares every read of a key with what is known about its changes.
 
-use solder::types::{Bytes, Revision};
+use solder_base::types::{Bytes, Revision};
 
 use super::{
     super::{

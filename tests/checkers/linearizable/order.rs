@@ -1,6 +1,6 @@
 //! Checks the order in time: a call that was answered before another one was made has taken effect before it.
 
-use solder::types::Revision;
+use solder_base::types::Revision;
 
 use super::{
     super::{

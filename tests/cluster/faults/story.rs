@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use solder::types::{KeyRev, Revision};
+use solder_base::types::{KeyRev, Revision};
 
 use super::{
     boards::{assert_small, start_cluster, until_written},

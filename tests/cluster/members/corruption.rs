@@ -3,7 +3,7 @@
 use std::{net::TcpStream, path::Path};
 
 use serde_json::Value;
-use solder::store::{Backend, Lmdb, LmdbOptions, Table};
+use solder_core::store::{Backend, Lmdb, LmdbOptions, Table};
 
 use super::{get, post, refusal, until};
 use crate::support::{

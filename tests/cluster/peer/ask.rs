@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use solder::{
-    peer::{Asker, Frame, Greeting, ListedMember, MemberList, PeerTable, PeerUrl, Purpose, Refusal},
-    types::{ClusterId, MemberRow, NodeId},
+use solder_base::types::{ClusterId, MemberRow, NodeId};
+use solder_node::peer::{
+    Asker, Frame, Greeting, ListedMember, MemberList, PeerTable, PeerUrl, Purpose, Refusal,
 };
 
 use super::{

@@ -19,11 +19,9 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use smol::LocalExecutor;
-use solder::{
-    peer::{
-        BoardTls, Frame, GREETING_BYTES, Greeting, JoinFrame, MemberAddress, Options, PeerUrl, Purpose, Tls,
-    },
-    types::{Bytes, ClusterId, NodeId},
+use solder_base::types::{Bytes, ClusterId, NodeId};
+use solder_node::peer::{
+    BoardTls, Frame, GREETING_BYTES, Greeting, JoinFrame, MemberAddress, Options, PeerUrl, Purpose, Tls,
 };
 use tempfile::TempDir;
 

@@ -2,10 +2,8 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
-use solder::{
-    peer::{BoardTls, CaCopy},
-    types::{ClusterId, NodeId},
-};
+use solder_base::types::{ClusterId, NodeId};
+use solder_node::peer::{BoardTls, CaCopy};
 
 use super::boards::Homes;
 

@@ -4,14 +4,15 @@ use std::{cell::RefCell, future::Future, rc::Rc, task::Waker, time::Duration};
 
 use async_io::Timer;
 use smol::LocalExecutor;
-use solder::{
-    peer::{
-        Limits, MemberAddress, Options, PeerEvent, PeerFigures, PeerListener, PeerTable, PeerUrl, Peers,
-        Refusal,
-    },
+use solder_base::types::{
+    Bytes, ClusterId, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term,
+};
+use solder_core::{
     raft::{Envelope, Memory, Message},
     replica::{PeerMessage, Session, TransferMessage},
-    types::{Bytes, ClusterId, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term},
+};
+use solder_node::peer::{
+    Limits, MemberAddress, Options, PeerEvent, PeerFigures, PeerListener, PeerTable, PeerUrl, Peers, Refusal,
 };
 
 use crate::support::wait::{TIMEOUT, until_async, until_ok};

@@ -3,10 +3,8 @@
 use std::{fs, time::Duration};
 
 use futures_lite::io::{AsyncReadExt, AsyncWriteExt as _};
-use solder::{
-    peer::{Bye, Frame, Greeting, PeerTable},
-    raft::Memory,
-};
+use solder_core::raft::Memory;
+use solder_node::peer::{Bye, Frame, Greeting, PeerTable};
 
 use super::{
     fixture::{Board, heartbeat, limits, options, pause, run},

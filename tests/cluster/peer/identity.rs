@@ -10,10 +10,8 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
     server::WebPkiClientVerifier,
 };
-use solder::{
-    peer::{BoardTls, Validity},
-    types::NodeId,
-};
+use solder_base::types::NodeId;
+use solder_node::peer::{BoardTls, Validity};
 use tempfile::TempDir;
 
 use super::boards::Homes;

@@ -8,12 +8,10 @@ use std::{
 
 use ring::hmac;
 use smol::LocalExecutor;
-use solder::{
-    peer::{
-        Frame, Greeting, JoinAnswer, JoinError, JoinFrame, JoinRequest, Joiner, Known, Limits, ListedMember,
-        LocalBoxFuture, MemberList, NoProof, Options, Pass, PeerTable, PeerUrl, Purpose, Reception, Refusal,
-    },
-    types::{Bytes, ClusterId, NodeId},
+use solder_base::types::{Bytes, ClusterId, NodeId};
+use solder_node::peer::{
+    Frame, Greeting, JoinAnswer, JoinError, JoinFrame, JoinRequest, Joiner, Known, Limits, ListedMember,
+    LocalBoxFuture, MemberList, NoProof, Options, Pass, PeerTable, PeerUrl, Purpose, Reception, Refusal,
 };
 
 use super::{
@@ -144,7 +142,7 @@ fn a_board_is_admitted() {
     run(|executor| async move {
         let homes = Homes::new();
         let one = homes.start(&executor, 1);
-        let mut two = solder::peer::BoardTls::make(&homes.path("2")).expect("room");
+        let mut two = solder_node::peer::BoardTls::make(&homes.path("2")).expect("room");
         let request = request(two.public_key());
         let desk = desk(welcome(&homes, &request));
         one.peers.set_reception(desk.clone());

@@ -10,12 +10,10 @@ use std::{
 
 use futures_lite::future::or;
 use smol::LocalExecutor;
-use solder::{
-    peer::{
-        Asker, BoardTls, Bye, Frame, Greeting, MemberAddress, Options, PeerListener, PeerTable, PeerUrl,
-        Purpose, Refusal, Tls,
-    },
-    types::{Bytes, NodeId},
+use solder_base::types::{Bytes, NodeId};
+use solder_node::peer::{
+    Asker, BoardTls, Bye, Frame, Greeting, MemberAddress, Options, PeerListener, PeerTable, PeerUrl, Purpose,
+    Refusal, Tls,
 };
 use tempfile::TempDir;
 
@@ -454,7 +452,8 @@ fn missing_files_are_reported() {
         let listener = PeerListener::bind(&PeerUrl::parse(URL).expect("a URL")).expect("a free port");
         let options = Options { tls: Some(Tls::Board(dir.path().to_owned())), ..options(1) };
         let rng = fastrand::Rng::with_seed(1);
-        let told = solder::peer::Peers::start(options, vec![listener], executor, rng).err().expect("damaged");
+        let told =
+            solder_node::peer::Peers::start(options, vec![listener], executor, rng).err().expect("damaged");
         assert!(told.contains("ca.crt"), "{told}");
     });
 }

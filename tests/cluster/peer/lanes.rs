@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use solder::{
-    peer::{Frame, MemberAddress, PeerTable, Purpose},
-    types::NodeId,
-};
+use solder_base::types::NodeId;
+use solder_node::peer::{Frame, MemberAddress, PeerTable, Purpose};
 
 use super::{
     fixture::{Board, append, describe, heartbeat, limits, pause, run},

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use solder::{
-    peer::{Options, PeerTable, Refusal},
+use solder_base::types::{EntryId, Index, NodeId, Start, Term};
+use solder_core::{
     raft::{Envelope, Message},
     replica::PeerMessage,
-    types::{EntryId, Index, NodeId, Start, Term},
 };
+use solder_node::peer::{Options, PeerTable, Refusal};
 
 use super::fixture::{Board, options, run};
 use crate::support::wait::until_async;

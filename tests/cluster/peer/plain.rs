@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use solder::{
-    peer::{Bye, Frame, MemberAddress, Options, PeerTable, PeerUrl, Purpose},
-    types::NodeId,
-};
+use solder_base::types::NodeId;
+use solder_node::peer::{Bye, Frame, MemberAddress, Options, PeerTable, PeerUrl, Purpose};
 
 use super::{
     fixture::{Board, options, pause, run, vote},

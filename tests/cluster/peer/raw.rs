@@ -7,11 +7,9 @@ use std::{
 
 use async_io::Async;
 use futures_lite::io::{AsyncReadExt, AsyncWriteExt};
-use solder::{
-    peer::{Bye, Frame, GREETING_BYTES, Greeting, PeerUrl, Purpose},
-    raft::Memory,
-    types::{NodeId, Start},
-};
+use solder_base::types::{NodeId, Start};
+use solder_core::raft::Memory;
+use solder_node::peer::{Bye, Frame, GREETING_BYTES, Greeting, PeerUrl, Purpose};
 
 use super::fixture::CLUSTER;
 

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use solder::{
-    peer::{Bye, Greeting, MemberAddress, Options, PeerTable, Refusal},
-    types::{ClusterId, NodeId},
-};
+use solder_base::types::{ClusterId, NodeId};
+use solder_node::peer::{Bye, Greeting, MemberAddress, Options, PeerTable, Refusal};
 
 use super::{
     fixture::{Board, CLUSTER, limits, run},

@@ -7,10 +7,8 @@ use std::{
 };
 
 use smol::LocalExecutor;
-use solder::{
-    peer::{BoardTls, Frame, Greeting, MemberAddress, Options, PeerTable, Purpose, Refusal},
-    types::{Bytes, NodeId},
-};
+use solder_base::types::{Bytes, NodeId};
+use solder_node::peer::{BoardTls, Frame, Greeting, MemberAddress, Options, PeerTable, Purpose, Refusal};
 
 use super::{
     boards::{Homes, RawTls, URL, in_1970, in_2090},

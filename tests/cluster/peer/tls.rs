@@ -21,7 +21,7 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, pem::PemObject},
 };
 use smol::LocalExecutor;
-use solder::peer::{Options, PeerTable, Peers, Tls, TlsFiles};
+use solder_node::peer::{Options, PeerTable, Peers, Tls, TlsFiles};
 use tempfile::TempDir;
 
 use super::{
@@ -192,8 +192,8 @@ fn https_needs_certificate_files() {
     run(|executor| async move {
         let (dir, authority) = (TempDir::new().expect("room"), Authority::new());
         let refused = |options| {
-            let url = solder::peer::PeerUrl::parse(URL).expect("a URL");
-            let listener = solder::peer::PeerListener::bind(&url).expect("a free port");
+            let url = solder_node::peer::PeerUrl::parse(URL).expect("a URL");
+            let listener = solder_node::peer::PeerListener::bind(&url).expect("a free port");
             let rng = fastrand::Rng::with_seed(1);
             Peers::start(options, vec![listener], executor.clone(), rng).err().expect("it cannot work")
         };

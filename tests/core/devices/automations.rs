@@ -1,6 +1,6 @@
 //! Automations, gestures and counters on two boards. These cover what the simulated year does not generate.
 
-use solder::device::{
+use solder_control::device::{
     Bias, Failsafe, Interlock, Level, Rules,
     controller::{CounterSpec, Role},
 };

@@ -3,16 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use fastrand::Rng;
-use solder::{
-    device::{
-        Bias, BoardList, DeviceName, Failsafe, Interlock, Level, Part, Rules, Trigger,
-        controller::{
-            Config, Controller, Effect, Levels, Role, SavedOutputs, SensorSpec, Spec, is_relevant,
-            wired_inputs,
-        },
+use solder_control::device::{
+    Bias, BoardList, DeviceName, Failsafe, Interlock, Level, Part, Rules, Trigger,
+    controller::{
+        Config, Controller, Effect, Levels, Role, SavedOutputs, SensorSpec, Spec, is_relevant, wired_inputs,
     },
-    store::RevRecord,
 };
+use solder_core::store::RevRecord;
 
 use super::world::{Link, World, ms, s};
 

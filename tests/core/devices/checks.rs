@@ -13,10 +13,8 @@
 
 use std::time::Duration;
 
-use solder::{
-    device::{Action, Answer, DeviceName, IfUnknown, Level, Part, Trigger, UNKNOWN},
-    types::{TxnOp, TxnRequest},
-};
+use solder_base::types::{TxnOp, TxnRequest};
+use solder_control::device::{Action, Answer, DeviceName, IfUnknown, Level, Part, Trigger, UNKNOWN};
 
 use super::{
     board::{Board, End, HOLD, Output, REPORT_BYTES_PER_DAY, SENSOR_INTERVAL},
@@ -223,12 +221,12 @@ impl World {
     /// Called before a transaction is applied.
     pub(super) fn check_write(&mut self, request: &TxnRequest) {
         let revision =
-            |key| self.store.rows.get(key).map_or(0, |row: &solder::store::RevRecord| row.rev.main.0);
+            |key| self.store.rows.get(key).map_or(0, |row: &solder_core::store::RevRecord| row.rev.main.0);
         let nested =
             request.success.iter().filter_map(|op| if let TxnOp::Txn(txn) = op { Some(txn) } else { None });
         let applied = nested.filter(|txn| {
             txn.compare[0].value
-                == solder::types::CompareValue::Mod(solder::types::Revision(revision(
+                == solder_base::types::CompareValue::Mod(solder_base::types::Revision(revision(
                     &txn.compare[0].range.key,
                 )))
         });

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use solder::{
-    device::{
-        Action, Answer, DeviceName, Level, Part, Report,
-        remote::{RemoteCommand, Step, Withdrawal},
-        txn::{delete, if_unchanged, put},
-    },
-    types::{Error, KeyRange, LeaseId, Revision, TxnRequest},
+use solder_base::types::{Error, KeyRange, LeaseId, Revision, TxnRequest};
+use solder_control::device::{
+    Action, Answer, DeviceName, Level, Part, Report,
+    remote::{RemoteCommand, Step, Withdrawal},
+    txn::{delete, if_unchanged, put},
 };
 
 use super::world::{World, s};

@@ -30,7 +30,7 @@ use std::{
     thread,
 };
 
-use solder::types::{Bug, Bugs};
+use solder_base::types::{Bug, Bugs};
 
 use self::world::{Counts, World};
 use crate::support::seeds;

@@ -3,13 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use jiff::tz::TimeZone;
-use solder::{
-    device::{
-        Action, BoardList, Calendar, Location, Report,
-        controller::{Config, Controller, Effect, Levels, Role, SavedOutputs, SensorSpec, Spec, WallClock},
-        txn::{delete, put},
-    },
-    types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest},
+use solder_base::types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest};
+use solder_control::device::{
+    Action, BoardList, Calendar, Location, Report,
+    controller::{Config, Controller, Effect, Levels, Role, SavedOutputs, SensorSpec, Spec, WallClock},
+    txn::{delete, put},
 };
 
 use super::{store::Store, world::s};

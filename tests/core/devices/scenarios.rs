@@ -2,13 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use solder::{
-    device::{
-        Action, Answer, Bias, BoardList, Failsafe, Interlock, Level, ListedLine, Report, Rules,
-        controller::{Config, Controller, Effect, Levels, Role, Saved, SavedOutputs, SensorSpec, Spec},
-        txn::{delete, put},
-    },
-    types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest},
+use solder_base::types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest};
+use solder_control::device::{
+    Action, Answer, Bias, BoardList, Failsafe, Interlock, Level, ListedLine, Report, Rules,
+    controller::{Config, Controller, Effect, Levels, Role, Saved, SavedOutputs, SensorSpec, Spec},
+    txn::{delete, put},
 };
 
 use super::{
@@ -488,7 +486,7 @@ fn times_appear_once_the_clock_is_set() {
     assert_eq!(hall.report("lamp").since, "");
     hall.with(|controller, _| controller.set_clock(Some(1_800_000_000)));
     hall.wait(s(9));
-    assert_eq!(hall.report("lamp").since, solder::logging::utc(1_800_000_000));
+    assert_eq!(hall.report("lamp").since, solder_base::logging::utc(1_800_000_000));
 }
 
 #[test]

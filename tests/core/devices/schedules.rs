@@ -1,6 +1,6 @@
 //! The text forms of automations, and the times at which schedules change.
 
-use solder::device::{Automation, Calendar, DeviceName, Part, Rule};
+use solder_control::device::{Automation, Calendar, DeviceName, Part, Rule};
 
 use super::pair::{calendar, unix_s};
 

@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use solder::{
-    store::{RevRecord, check_txn},
-    types::{Bytes, CompareValue, Error, KeyRev, LeaseId, Revision, TxnOp, TxnRequest},
-};
+use solder_base::types::{Bytes, CompareValue, Error, KeyRev, LeaseId, Revision, TxnOp, TxnRequest};
+use solder_core::store::{RevRecord, check_txn};
 
 #[derive(Default)]
 pub(super) struct Store {

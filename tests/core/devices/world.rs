@@ -10,10 +10,8 @@ use std::{
 };
 
 use fastrand::Rng;
-use solder::{
-    device::{IfUnknown, Trigger, Wire, txn::put},
-    types::{Bugs, Error, LeaseId, TxnRequest},
-};
+use solder_base::types::{Bugs, Error, LeaseId, TxnRequest};
+use solder_control::device::{IfUnknown, Trigger, Wire, txn::put};
 
 use super::{
     board::{Board, End},

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, f64::consts::TAU, time::Duration};
 
 use fastrand::Rng;
 use jiff::{Timestamp, civil::DateTime};
-use solder::device::{Bias, Rules, controller::Role};
+use solder_control::device::{Bias, Rules, controller::Role};
 
 use super::{
     pair::{HALL, Pair, SHED, calendar, sensor},

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use solder::raft::{Envelope, Node, Options, Persist, Ready, Restored, Ticket};
-use solder::types::{Entry, EntryId, HardState, Index, Membership, NodeId, Payload, Starts};
+use solder_base::types::{Entry, EntryId, HardState, Index, Membership, NodeId, Payload, Starts};
+use solder_core::raft::{Envelope, Node, Options, Persist, Ready, Restored, Ticket};
 
 pub(crate) struct Board {
     pub(crate) options: Options,

@@ -5,15 +5,17 @@
 //! `SEED=n cargo test --test core raft::random` repeats one run, and `SEEDS=a..b` makes several. `BUG=AckBeforeSync` looks only for
 //! that deliberate bug.
 
-use crate::support::seeds;
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder::raft::{Envelope, Options, Ready, Role};
-use solder::types::{
+use solder_base::types::{
     Bug, Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term,
 };
+use solder_core::raft::{Envelope, Options, Ready, Role};
 
-use crate::raft::board::{Board, Disk};
+use crate::{
+    raft::board::{Board, Disk},
+    support::seeds,
+};
 
 const STEPS: u32 = 4_000;
 /// Each deliberate bug that a few seeds can reveal must be found within this many runs. The rarer ones (entries of an older term

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder::{
-    raft::{Envelope, Memory, Message, Node, Notice, Options, Relay, Restored, Role},
-    types::{Bugs, Bytes, Entry, EntryId, Error, Membership, MembershipChange, NodeId, Payload, ProposalId},
+use solder_base::types::{
+    Bugs, Bytes, Entry, EntryId, Error, Membership, MembershipChange, NodeId, Payload, ProposalId,
 };
+use solder_core::raft::{Envelope, Memory, Message, Node, Notice, Options, Relay, Restored, Role};
 
 const LEADER: NodeId = NodeId(1);
 const ELECTION_TICKS: u32 = 10;

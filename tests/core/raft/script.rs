@@ -36,11 +36,11 @@ use std::{
 };
 
 use goldenscript::{Argument, Command, Context};
-use solder::raft::{Envelope, Memory, Message, Options, Refusal, Role};
-use solder::types::{
+use solder_base::types::{
     Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
     Start, Starts, Term,
 };
+use solder_core::raft::{Envelope, Memory, Message, Options, Refusal, Role};
 
 use crate::raft::{
     board::{Board, Disk, Store},

@@ -1,10 +1,10 @@
 //! Invalid messages: whatever arrives, a node neither panics nor uses unlimited memory.
 
 use arbtest::arbitrary::{Result, Unstructured};
-use solder::raft::{Envelope, Message, Options, Refusal, Relay};
-use solder::types::{
+use solder_base::types::{
     Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term,
 };
+use solder_core::raft::{Envelope, Message, Options, Refusal, Relay};
 
 use crate::raft::board::{Board, Disk, Store};
 

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use solder::raft::{Envelope, Message, PeerStatus, Persist, Status};
-use solder::types::{Entry, Index, Membership, MembershipChange, NodeId, Payload};
+use solder_base::types::{Entry, Index, Membership, MembershipChange, NodeId, Payload};
+use solder_core::raft::{Envelope, Message, PeerStatus, Persist, Status};
 
 pub(crate) fn envelope(envelope: &Envelope) -> String {
     let Envelope { from, to, term, message } = envelope;

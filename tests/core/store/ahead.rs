@@ -5,7 +5,8 @@ use std::{
     sync::Arc,
 };
 
-use solder::{store::*, types::*};
+use solder_base::types::*;
+use solder_core::store::*;
 
 const KEYS: u32 = 300;
 

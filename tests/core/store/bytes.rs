@@ -2,11 +2,12 @@
 //! database, byte by byte. They must be equal on every board, whatever its word size, byte order and page size, because members
 //! compare them.
 
-use crate::support::golden;
-
 use std::{fmt::Write, sync::Arc};
 
-use solder::{store::*, types::*};
+use solder_base::types::*;
+use solder_core::store::*;
+
+use crate::support::golden;
 
 const LIMITS: SliceLimits = SliceLimits { rows: 3, bytes: 100 };
 

@@ -6,7 +6,8 @@
 use std::{ops::Range, panic, sync::Arc};
 
 use fastrand::Rng;
-use solder::{store::*, types::*};
+use solder_base::types::*;
+use solder_core::store::*;
 
 const SEEDS: Range<u64> = 0..6000;
 const LIMITS: SliceLimits = SliceLimits { rows: 100, bytes: 1 << 16 };

@@ -7,7 +7,8 @@ use std::{
     sync::Arc,
 };
 
-use solder::{store::*, types::*};
+use solder_base::types::*;
+use solder_core::store::*;
 use tempfile::TempDir;
 
 use crate::support::disk::SmallDisk;

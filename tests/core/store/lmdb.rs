@@ -1,11 +1,11 @@
 //! The store with the real LMDB: errors that only a real file can cause.
 
-use crate::support::runner;
-
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, sync::Arc};
 
-use crate::support::disk::SmallDisk;
-use solder::{store::*, types::*};
+use solder_base::types::*;
+use solder_core::store::*;
+
+use crate::support::{disk::SmallDisk, runner};
 
 const ROOMY: LmdbOptions =
     LmdbOptions { map_bytes: 1 << 20, map_bytes_max: 1 << 30, headroom_bytes: 1 << 20 };

@@ -20,7 +20,8 @@
 use std::{collections::BTreeMap, error::Error, fmt::Write, panic, path::PathBuf, sync::Arc};
 
 use goldenscript::{Argument, Command as Line, Context};
-use solder::{store::*, types::*};
+use solder_base::types::*;
+use solder_core::store::*;
 
 #[test]
 fn scripts() {
@@ -59,7 +60,7 @@ fn the_number_of_leases_is_limited() {
     for id in 1..=limits::LEASES_MAX as i64 {
         assert!(matches!(grant(&mut board, id), Outcome::LeaseGranted { .. }));
     }
-    assert_eq!(grant(&mut board, -1), Outcome::Refused(solder::types::Error::TooManyLeases));
+    assert_eq!(grant(&mut board, -1), Outcome::Refused(solder_base::types::Error::TooManyLeases));
     board.flush(Index(u64::MAX)).expect("room");
     assert_eq!(board.store.leases().expect("readable").len(), limits::LEASES_MAX);
     board.apply(&Command::LeaseRevoke { id: LeaseId(1), only_in: None }).expect("a command");
@@ -68,7 +69,7 @@ fn the_number_of_leases_is_limited() {
 
 #[test]
 fn the_number_of_alarms_is_limited() {
-    use solder::types::Error::TooManyAlarms;
+    use solder_base::types::Error::TooManyAlarms;
     let mut board = Board::new();
     let mut alarm = |action, member, kind| {
         let command = Command::Alarm(AlarmRequest { action, member: NodeId(member), kind });

@@ -1,14 +1,14 @@
 //! Random writes, power cuts at random points, and torn blocks. Everything that was synced must be there. Everything else must be
 //! there batch by batch, complete or not at all. Nothing else may appear.
 
-use solder::{
-    types::{Bug, Bugs, EntryId},
-    wal::{Options, Record, Recovered, Wal, WalError},
-};
+use solder_base::types::{Bug, Bugs, EntryId};
+use solder_core::wal::{Options, Record, Recovered, Wal, WalError};
 
-use crate::support::sim_disk::{Faults, SimDisk};
 use crate::{
-    support::seeds,
+    support::{
+        seeds,
+        sim_disk::{Faults, SimDisk},
+    },
     wal::fixture::{Model, entry, hard_state, members, open, options},
 };
 
@@ -128,7 +128,7 @@ impl Board {
         let last = self.durable.last().index.0;
         if self.rng.u8(..3) == 0 && last > self.applied {
             self.applied = self.rng.u64(self.applied..=last);
-            wal.release(solder::types::Index(self.applied));
+            wal.release(solder_base::types::Index(self.applied));
         }
     }
 

@@ -10,13 +10,13 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use solder::{
-    types::EntryId,
-    wal::{Disk, Options, Plan, Record, Recovered, Slot, WalError},
-};
+use solder_base::types::EntryId;
+use solder_core::wal::{Disk, Options, Plan, Record, Recovered, Slot, WalError};
 
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
+use crate::{
+    support::sim_disk::{Faults, SimDisk},
+    wal::fixture::{Model, entry, hard_state, members, open, options},
+};
 
 const BLOCK: usize = 4096;
 
@@ -112,7 +112,7 @@ fn sample() -> Sample {
         wal.sync().expect("a good disk");
         if turn == 12 {
             applied = whole.last().index.0;
-            wal.release(solder::types::Index(applied));
+            wal.release(solder_base::types::Index(applied));
         }
         wal.secure_room().expect("space");
     }
@@ -305,7 +305,7 @@ fn a_missing_file_is_refused() {
 #[test]
 fn the_log_of_another_member_is_refused() {
     let sample = sample();
-    let options = Options { member: solder::types::NodeId(9), ..sample.options.clone() };
+    let options = Options { member: solder_base::types::NodeId(9), ..sample.options.clone() };
     let outcome =
         open(SimDisk::of(sample.files), &options, sample.applied, 2).map(|(_, recovered)| recovered);
     assert!(matches!(outcome, Err(WalError::Foreign { .. })), "{outcome:?}");

@@ -2,13 +2,10 @@
 
 use std::fmt;
 
-use solder::{
-    types::{
-        Bugs, Bytes, ClusterId, Entry, EntryId, HardState, Index, Membership, NodeId, Payload, ProposalId,
-        Term,
-    },
-    wal::{Disk, Known, Options, Record, Recovered, Wal, WalError},
+use solder_base::types::{
+    Bugs, Bytes, ClusterId, Entry, EntryId, HardState, Index, Membership, NodeId, Payload, ProposalId, Term,
 };
+use solder_core::wal::{Disk, Known, Options, Record, Recovered, Wal, WalError};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) const MEMBER: NodeId = NodeId(1);

@@ -6,7 +6,7 @@ mod fixture;
 mod scripts;
 mod space;
 
-use solder::types::Index;
+use solder_base::types::Index;
 
 use crate::wal::fixture::Model;
 

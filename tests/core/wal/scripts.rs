@@ -3,16 +3,16 @@
 use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Argument, Command, Context, Runner};
-use solder::{
-    types::{
-        Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
-        PutRequest, Term,
-    },
-    wal::{Inspector, Known, Options, Plan, Record, Recovered, Slot, Wal},
+use solder_base::types::{
+    Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
+    PutRequest, Term,
 };
+use solder_core::wal::{Inspector, Known, Options, Plan, Record, Recovered, Slot, Wal};
 
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::wal::fixture::{members, options};
+use crate::{
+    support::sim_disk::{Faults, SimDisk},
+    wal::fixture::{members, options},
+};
 
 type Outcome = Result<String, Box<dyn Error>>;
 
@@ -169,7 +169,7 @@ impl Story {
     fn dump(&mut self, records: bool) -> Outcome {
         let mut text = String::new();
         let mut twin = self.twin.clone();
-        let mut found = |found: solder::wal::Found<'_>| {
+        let mut found = |found: solder_core::wal::Found<'_>| {
             if records {
                 writeln!(text, "{found}").expect("a string takes it");
             }
@@ -185,7 +185,7 @@ impl Story {
         args.reject_next()?;
         let mut text = String::new();
         let mut twin = self.twin.clone();
-        let mut found = |found: solder::wal::Found<'_>| {
+        let mut found = |found: solder_core::wal::Found<'_>| {
             writeln!(text, "given up: {found}").expect("a string takes it");
         };
         let Some(plan) = Plan::make(&mut twin, &mut found)? else { return Ok("nothing to give up".into()) };
@@ -244,7 +244,7 @@ fn put(id: EntryId, text: &str) -> Entry {
         return Entry { id, payload: Payload::Empty };
     }
     let request = PutRequest { key: "key".into(), value: value.as_str().into(), ..PutRequest::default() };
-    let data = solder::types::Command::Put(request).encode();
+    let data = solder_base::types::Command::Put(request).encode();
     Entry { id, payload: Payload::Command { id: proposal(id), data } }
 }
 

@@ -1,12 +1,12 @@
 //! Full disks, failing disks, and segments that are reused often.
 
-use solder::{
-    types::{Bugs, EntryId, Index},
-    wal::{Options, Record, SPARES_MAX, Slot, WalError},
-};
+use solder_base::types::{Bugs, EntryId, Index};
+use solder_core::wal::{Options, Record, SPARES_MAX, Slot, WalError};
 
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
+use crate::{
+    support::sim_disk::{Faults, SimDisk},
+    wal::fixture::{Model, entry, hard_state, members, open, options},
+};
 
 const SEGMENT: u64 = 5 * 4096;
 
@@ -320,7 +320,7 @@ fn a_large_group_is_several_batches() {
     let twin = SimDisk::new();
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
     let before = twin.counts();
-    let largest = solder::types::limits::COMMAND_BYTES_MAX;
+    let largest = solder_base::types::limits::COMMAND_BYTES_MAX;
     let group = [entry(1, 1, 700_000), entry(1, 2, 700_000), entry(1, 3, largest), entry(1, 4, 1)];
     wal.write(&group, &members()).expect("room");
     wal.sync().expect("a good disk");

@@ -6,10 +6,8 @@ use std::{
     rc::Rc,
 };
 
-use solder::{
-    types::{Bytes, KeyRange, KeyRev, Revision},
-    watch::{Event, Hub, Options, Slice, WatchId, WatchRequest},
-};
+use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
+use solder_core::watch::{Event, Hub, Options, Slice, WatchId, WatchRequest};
 
 struct Counting;
 

@@ -4,17 +4,17 @@
 //!
 //! `SEED=n cargo test --test core watch::random` repeats one run, and `SEEDS=n` makes that many.
 
-use crate::support::seeds;
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use solder::{
-    types::{Bytes, KeyRange, KeyRev, Revision},
-    watch::{Message, News, Options, StreamId, WatchId, WatchRequest},
-};
+use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
+use solder_core::watch::{Message, News, Options, StreamId, WatchId, WatchRequest};
 
-use crate::watch::{
-    script::of_message,
-    world::{Handle, World},
+use crate::{
+    support::seeds,
+    watch::{
+        script::of_message,
+        world::{Handle, World},
+    },
 };
 
 const STEPS: u32 = 2000;

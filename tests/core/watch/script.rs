@@ -18,10 +18,8 @@
 use std::{error::Error, fmt::Write, path::PathBuf, time::Duration};
 
 use goldenscript::{Argument, Command as Line, Context};
-use solder::{
-    types::{Bytes, KeyRange, KeyRev, Revision},
-    watch::{Interest, Message, News, Options, Scan, StreamId, WatchId, WatchRequest},
-};
+use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
+use solder_core::watch::{Interest, Message, News, Options, Scan, StreamId, WatchId, WatchRequest};
 
 use crate::watch::world::{Handle, Report, World};
 

@@ -5,10 +5,8 @@ use std::{
     rc::Rc,
 };
 
-use solder::{
-    types::{Bytes, KeyRev, Revision},
-    watch::{Event, Hub, Interest, Options, Scan, Slice},
-};
+use solder_base::types::{Bytes, KeyRev, Revision};
+use solder_core::watch::{Event, Hub, Interest, Options, Scan, Slice};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Change {
@@ -155,7 +153,7 @@ pub(crate) struct World {
     pub(crate) asked: VecDeque<Scan>,
     /// Messages of the store that the hub has not received yet.
     pub(crate) said: VecDeque<Report>,
-    pub(crate) names: BTreeMap<String, solder::watch::StreamId>,
+    pub(crate) names: BTreeMap<String, solder_core::watch::StreamId>,
 }
 
 /// The first place of a revision.

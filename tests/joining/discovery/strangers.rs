@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, UdpSocket};
 
-use solder::types::limits;
+use solder_base::types::limits;
 use tempfile::TempDir;
 
 use super::{ask, get, register, token};

@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use solder::{
-    api::discovery::{Registry, Token},
-    join::{Board, Registered},
-    store::{Options, RangeCursor, RevRecord, SliceLimits, Store, Twin},
-    types::{
-        ClusterId, Command, Entry, EntryId, LeaseId, Membership, NodeId, Outcome, Payload, ProposalId,
-        PutRequest, RangeRequest, Term, TxnOp, TxnRequest,
-    },
+use solder_base::types::{
+    ClusterId, Command, Entry, EntryId, LeaseId, Membership, NodeId, Outcome, Payload, ProposalId,
+    PutRequest, RangeRequest, Term, TxnOp, TxnRequest,
 };
+use solder_core::store::{Options, RangeCursor, RevRecord, SliceLimits, Store, Twin};
+use solder_node::join::{Board, Registered};
+use solder_server::api::discovery::{Registry, Token};
 
 const LEASE: LeaseId = LeaseId(7);
 

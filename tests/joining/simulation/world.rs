@@ -1,7 +1,7 @@
 //! One seed: boards, the service and the network, with events in random order.
 
 use fastrand::Rng;
-use solder::join::{Registered, Turn, turn};
+use solder_node::join::{Registered, Turn, turn};
 
 use super::{
     board::{Board, Founds, LetIn, Life},

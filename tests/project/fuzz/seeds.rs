@@ -2,21 +2,21 @@
 
 use std::{env, fs, sync::Arc};
 
-use solder::{
-    peer::{
-        Bye, CaKey, Frame, Greeting, JoinAnswer, JoinFrame, JoinRequest, ListedMember, MemberList, NoProof,
-        Purpose, Refusal,
-    },
+use solder_base::types::{
+    AlarmAction, AlarmKind, AlarmRequest, Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId,
+    Index, KeyRange, KeyRev, LeaseId, MemberRow, Membership, MembershipChange, NodeId, Payload, ProposalId,
+    PutRequest, Revision, Start, Term, TxnOp, TxnRequest,
+};
+use solder_client::rpc::{self, proto};
+use solder_core::{
     raft::{Envelope, Memory, Message, Refusal as Refused},
     replica::{PeerMessage, Session, TransferMessage},
-    rpc::{self, proto},
     snapshot::{SnapshotCursor, next_piece},
     store::{Lmdb, LmdbOptions, Options, Store},
-    types::{
-        AlarmAction, AlarmKind, AlarmRequest, Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId,
-        Index, KeyRange, KeyRev, LeaseId, MemberRow, Membership, MembershipChange, NodeId, Payload,
-        ProposalId, PutRequest, Revision, Start, Term, TxnOp, TxnRequest,
-    },
+};
+use solder_node::peer::{
+    Bye, CaKey, Frame, Greeting, JoinAnswer, JoinFrame, JoinRequest, ListedMember, MemberList, NoProof,
+    Purpose, Refusal,
 };
 use tempfile::TempDir;
 

@@ -1,6 +1,6 @@
 //! Small histories, each for one rule.
 
-use solder::types::{Bytes, KeyRev, Revision};
+use solder_base::types::{Bytes, KeyRev, Revision};
 
 use crate::checkers::{
     history::{Answer, At, History, Kv, Op},

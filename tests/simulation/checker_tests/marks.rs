@@ -1,5 +1,6 @@
+use solder_base::types::{EntryId, Index};
+
 use crate::checkers::marks::*;
-use solder::types::{EntryId, Index};
 
 /// The marks of a disk on which entry 7@2 is marked as committed.
 fn marks() -> Marks {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use solder::types::{Bytes, KeyRev, Revision};
+use solder_base::types::{Bytes, KeyRev, Revision};
 
 use crate::checkers::{
     history::{Answer, At, History, Kv, Op},

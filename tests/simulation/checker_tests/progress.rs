@@ -1,5 +1,6 @@
+use solder_base::types::{Index, NodeId, Term};
+
 use crate::checkers::progress::*;
-use solder::types::{Index, NodeId, Term};
 
 fn well(node: u64) -> Standing {
     let node = NodeId(node);

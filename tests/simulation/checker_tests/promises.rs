@@ -1,8 +1,9 @@
+use solder_base::types::{EntryId, HardState, Index, Term};
+
 use crate::checkers::promises::*;
-use solder::types::{EntryId, HardState, Index, Term};
 
 fn vote(term: u64, node: u64) -> HardState {
-    HardState { term: Term(term), vote: Some(solder::types::NodeId(node)) }
+    HardState { term: Term(term), vote: Some(solder_base::types::NodeId(node)) }
 }
 
 #[test]

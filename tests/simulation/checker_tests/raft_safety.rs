@@ -1,8 +1,6 @@
-use crate::checkers::Verdict;
-use solder::types::{Bytes, Payload, ProposalId};
-use solder::types::{Entry, EntryId, Index, NodeId, Term};
+use solder_base::types::{Bytes, Entry, EntryId, Index, NodeId, Payload, ProposalId, Term};
 
-use crate::checkers::raft_safety::*;
+use crate::checkers::{Verdict, raft_safety::*};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

@@ -1,6 +1,8 @@
-use crate::checkers::roles::*;
-use solder::types::NodeId;
 use std::collections::BTreeSet;
+
+use solder_base::types::NodeId;
+
+use crate::checkers::roles::*;
 
 fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()

@@ -3,7 +3,7 @@
 //! Together with the true events, every falsified history must be refused. Without them, some errors need evidence that a history
 //! may not have.
 
-use solder::types::{Bytes, KeyRev, Revision};
+use solder_base::types::{Bytes, KeyRev, Revision};
 
 use crate::{
     checker_tests::model::{Run, Step},

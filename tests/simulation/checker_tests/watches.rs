@@ -1,11 +1,10 @@
+use solder_base::types::{KeyRange, KeyRev, Revision};
+
 use crate::checkers::{
     Verdict,
     truth::{Event, Truth},
+    watches::*,
 };
-use solder::types::KeyRev;
-use solder::types::{KeyRange, Revision};
-
-use crate::checkers::watches::*;
 
 fn event(main: i64, sub: u32, key: &str) -> Event {
     Event {

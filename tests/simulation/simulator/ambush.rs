@@ -3,7 +3,8 @@
 //!
 //! Only swarm worlds have ambushes (`Knobs::ambush`), and an ambush uses only the kinds of fault that its world has enabled.
 
-use solder::{raft::Node, types::NodeId};
+use solder_base::types::NodeId;
+use solder_core::raft::Node;
 
 use super::{
     checkers::Verdict,

@@ -1,12 +1,12 @@
 //! Clients that send requests, and followers that read the history. Their messages can get lost, too.
 
-use solder::{
+use solder_base::types::{
+    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, KeyRev,
+    LeaseId, NodeId, Outcome, PutRequest, RangeAt, RangeRequest, Revision, TxnOp, TxnPart, TxnRequest,
+};
+use solder_core::{
     replica::{Answer, Event, RequestId},
     store::{RangeCursor, ReadError, RevRecord, SliceLimits, Store},
-    types::{
-        Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, KeyRev,
-        LeaseId, NodeId, Outcome, PutRequest, RangeAt, RangeRequest, Revision, TxnOp, TxnPart, TxnRequest,
-    },
 };
 
 use super::{

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use solder::store::{Backend, Inspect, Lmdb, LmdbOptions, Snapshot, StoreError, Twin, Usage, Work};
+use solder_core::store::{Backend, Inspect, Lmdb, LmdbOptions, Snapshot, StoreError, Twin, Usage, Work};
 use tempfile::TempDir;
 
 /// The part of a board's store that survives a power cut.

@@ -7,7 +7,7 @@
 //! A swarm world goes further (Groce et al., "Swarm Testing", 2012). It enables only a few kinds of fault, at high rates. Faults
 //! mask each other: for example, a restart after a copy of the storage makes the rollback easy to detect.
 
-use solder::types::Bug;
+use solder_base::types::Bug;
 
 use super::{Micros, pilot::BLIND_MAX, stories::Story};
 

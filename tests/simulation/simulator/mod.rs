@@ -40,7 +40,7 @@ use std::{
     sync::Once,
 };
 
-use solder::types::{Bug, Bugs};
+use solder_base::types::{Bug, Bugs};
 
 pub use self::world::Report;
 use self::{knobs::Knobs, world::World};

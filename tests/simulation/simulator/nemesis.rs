@@ -3,11 +3,8 @@
 //! One rule: a majority of the voters must never be lost for good. Disks are lost only in worlds in which no healthy member is
 //! removed, and the next disk only after the last one was replaced.
 
-use solder::{
-    raft::Role,
-    replica::Event,
-    types::{Bytes, EntryId, Index, Membership, MembershipChange, NodeId},
-};
+use solder_base::types::{Bytes, EntryId, Index, Membership, MembershipChange, NodeId};
+use solder_core::{raft::Role, replica::Event};
 
 use super::{
     Micros,

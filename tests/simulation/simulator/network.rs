@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use solder::{replica::PeerMessage, types::NodeId};
+use solder_base::types::NodeId;
+use solder_core::replica::PeerMessage;
 
 use super::{Micros, knobs};
 

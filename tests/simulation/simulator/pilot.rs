@@ -3,11 +3,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use solder::{
+use solder_base::types::{Bytes, Membership, NodeId, RoleChange, Term};
+use solder_core::{
     autopilot::{Advice, Autopilot, Settings, Sighting, Step},
     raft::{Node, Role},
     replica::Event,
-    types::{Bytes, Membership, NodeId, RoleChange, Term},
 };
 
 use super::{

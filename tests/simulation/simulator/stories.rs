@@ -3,10 +3,10 @@
 //! A story checks the boards every millisecond, and does what its next scene needs. If a scene does not come about in time, the
 //! story gives up: all boards get power, the network is repaired, and the story begins again.
 
-use solder::{
+use solder_base::types::{Index, NodeId};
+use solder_core::{
     raft::{Node, Role},
     replica::Event,
-    types::{Index, NodeId},
 };
 
 use super::{

@@ -2,7 +2,8 @@
 
 use std::{env, sync::LazyLock};
 
-use solder::{raft::Node, replica::Effect, types::NodeId};
+use solder_base::types::NodeId;
+use solder_core::{raft::Node, replica::Effect};
 
 use super::Micros;
 

@@ -5,10 +5,8 @@ use std::{
     collections::{BTreeMap, BinaryHeap},
 };
 
-use solder::{
-    replica::{Event, PeerMessage, RequestId},
-    types::{Bugs, Membership, NodeId, Revision},
-};
+use solder_base::types::{Bugs, Membership, NodeId, Revision};
+use solder_core::replica::{Event, PeerMessage, RequestId};
 
 use super::{
     Micros,
@@ -485,7 +483,7 @@ impl World {
         let up = || self.boards.values().filter_map(|board| Some((board, board.running.as_ref()?)));
         let leader = up()
             .map(|(_, running)| running.replica.node())
-            .filter(|node| node.role() == solder::raft::Role::Leader)
+            .filter(|node| node.role() == solder_core::raft::Role::Leader)
             .max_by_key(|node| node.term());
         let is_member = |id| leader.is_none_or(|leader| leader.membership().contains(id));
         up().filter(|(board, _)| is_member(board.id))

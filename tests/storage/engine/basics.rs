@@ -1,6 +1,6 @@
 //! The basic functions of a member.
 
-use solder::types::{
+use solder_base::types::{
     Command, DeleteRangeRequest, Error, KeyRange, Outcome, RangeRequest, Revision, TxnOp, TxnPart, TxnRequest,
 };
 

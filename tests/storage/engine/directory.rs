@@ -7,10 +7,8 @@ use std::{
 };
 
 use futures_lite::future;
-use solder::{
-    member::{self, Options, Start},
-    types::{ClusterId, NodeId},
-};
+use solder_base::types::{ClusterId, NodeId};
+use solder_node::member::{self, Options, Start};
 
 use super::fixture::{get, options, put, with};
 

@@ -5,11 +5,9 @@ use std::{path::Path, rc::Rc, time::Duration};
 use async_io::Timer;
 use futures_lite::future;
 use smol::LocalExecutor;
-use solder::{
-    member::{self, Applied, Failure, Member, Opened, Options},
-    store::RevRecord,
-    types::{Command, Error, KeyRange, Outcome, PutRequest, RangeRequest, Revision},
-};
+use solder_base::types::{Command, Error, KeyRange, Outcome, PutRequest, RangeRequest, Revision};
+use solder_core::store::RevRecord;
+use solder_node::member::{self, Applied, Failure, Member, Opened, Options};
 
 /// Small files make the tests fast.
 pub(crate) fn options(dir: &Path) -> Options {

@@ -3,13 +3,10 @@
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder::{
-    member::{ClusterSettingsChange, Formation, Member, Options, Start},
-    types::{
-        AutopilotChange, Command, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp,
-        TxnRequest,
-    },
+use solder_base::types::{
+    AutopilotChange, Command, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, TxnRequest,
 };
+use solder_node::member::{ClusterSettingsChange, Formation, Member, Options, Start};
 
 use super::fixture::{get, options, put, with};
 

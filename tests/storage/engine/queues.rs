@@ -1,9 +1,9 @@
 //! Queues of keys, in which locks and elections wait.
 
-use solder::{
+use solder_base::types::{Bytes, LeaseId};
+use solder_node::{
     member::Member,
     recipes::{Gone, Place},
-    types::{Bytes, LeaseId},
 };
 
 use super::fixture::{options, with};

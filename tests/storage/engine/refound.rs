@@ -2,10 +2,8 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use solder::{
-    member::{self, Members, Options, Start},
-    types::{ClusterId, Command, NodeId},
-};
+use solder_base::types::{ClusterId, Command, NodeId};
+use solder_node::member::{self, Members, Options, Start};
 use tempfile::TempDir;
 
 use super::fixture::{get, options, put, put_of, with};
@@ -24,7 +22,7 @@ fn lost() -> TempDir {
     });
     with(options(dir.path()), |member, executor| async move {
         put(&member, "logged", "1").await.unwrap();
-        let grant = Command::LeaseGrant { id: solder::types::LeaseId(7), ttl_s: 600 };
+        let grant = Command::LeaseGrant { id: solder_base::types::LeaseId(7), ttl_s: 600 };
         member.propose(grant).await.unwrap();
         member.member_add(vec!["http://10.0.0.2:2380".into()], false).await.unwrap();
         let late = member.clone();

@@ -4,11 +4,11 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use async_io::Timer;
 use futures_lite::future;
-use solder::{
-    member::{self, Member, Options},
-    store::{self, Fault},
-    types::{AlarmAction, AlarmKind, AlarmRequest, Command, DeleteRangeRequest, Error, KeyRange, Revision},
+use solder_base::types::{
+    AlarmAction, AlarmKind, AlarmRequest, Command, DeleteRangeRequest, Error, KeyRange, Revision,
 };
+use solder_core::store::{self, Fault};
+use solder_node::member::{self, Member, Options};
 
 use super::fixture::{get, options, put, run_to_end, with, with_opened};
 use crate::support::sim_disk::{Faults, SimDisk};

@@ -10,10 +10,10 @@ use std::{
 
 use async_io::Timer;
 use futures_lite::future;
-use solder::{
-    member::{Member, Options, WatchId, WatchMessage, WatchNews, WatchRequest, WatchStream},
-    types::{Command, Error, KeyRange, KeyRev, LeaseId, Outcome, PutRequest, Revision, TxnOp, TxnRequest},
+use solder_base::types::{
+    Command, Error, KeyRange, KeyRev, LeaseId, Outcome, PutRequest, Revision, TxnOp, TxnRequest,
 };
+use solder_node::member::{Member, Options, WatchId, WatchMessage, WatchNews, WatchRequest, WatchStream};
 
 use super::fixture::{get, introduced, options, put, put_of, with};
 

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Mutex, thread, time::Duration};
 
 use serde_json::json;
-use solder::types::Revision;
+use solder_base::types::Revision;
 
 use crate::{
     checkers::history::{Answer, At, CallId, History, Kv, Op},
@@ -102,7 +102,7 @@ impl Clerk {
         }
     }
 
-    fn value(&mut self) -> solder::types::Bytes {
+    fn value(&mut self) -> solder_base::types::Bytes {
         self.values += 1;
         format!("{}.{}", self.number, self.values).as_bytes().into()
     }

@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use solder::types::{KeyRev, Revision};
+use solder_base::types::{KeyRev, Revision};
 use tempfile::TempDir;
 
 use super::history::clerk::{Book, Clerk, KEYS};

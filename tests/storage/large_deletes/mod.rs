@@ -13,10 +13,8 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use solder::{
-    store::{Lmdb, LmdbOptions, Options, Store},
-    types::Index,
-};
+use solder_base::types::Index;
+use solder_core::store::{Lmdb, LmdbOptions, Options, Store};
 use tempfile::TempDir;
 
 use crate::support::{

@@ -7,10 +7,10 @@ use std::{
     thread,
 };
 
-use solder::{
-    types::{Command, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, PutRequest},
-    wal::{Directory, Disk, Known, Options, Record, Slot, Wal},
+use solder_base::types::{
+    Command, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, PutRequest,
 };
+use solder_core::wal::{Directory, Disk, Known, Options, Record, Slot, Wal};
 
 use super::fixture::{Model, entry, hard_state, members, open, options};
 use crate::support::{runner, skip};
@@ -50,7 +50,7 @@ fn put(term: u64, index: u64, value: &str) -> Record {
     let request = PutRequest { key: key.as_str().into(), value: value.into(), ..PutRequest::default() };
     let id = ProposalId { origin: NodeId(1), number: index };
     let payload = Payload::Command { id, data: Command::Put(request).encode() };
-    Record::Entry(solder::types::Entry { id: EntryId::new(term, index), payload })
+    Record::Entry(solder_base::types::Entry { id: EntryId::new(term, index), payload })
 }
 
 fn solder(arguments: &[&str], directory: &Path) -> Output {
@@ -344,7 +344,7 @@ fn salvage_is_refused_for_one_of_several_voters() {
     let id = ProposalId { origin: NodeId(1), number: 8 };
     let change = MembershipChange::AddVoter(NodeId(2));
     let payload = Payload::Membership { id, change, info: "".into() };
-    let joined = Record::Entry(solder::types::Entry { id: EntryId::new(2, 8), payload });
+    let joined = Record::Entry(solder_base::types::Entry { id: EntryId::new(2, 8), payload });
     wal.write(&[joined], &alone).expect("room");
     wal.sync().expect("a good disk");
     damage(&directory.path().join("00.seg"), 8192 + 45, 1);
@@ -506,7 +506,7 @@ fn an_older_log_continues_in_a_new_segment() {
 #[test]
 #[ignore = "writes into the source tree"]
 fn write_a_sample() {
-    let sample = format!("wal-{}", solder::wal::VERSION);
+    let sample = format!("wal-{}", solder_core::wal::VERSION);
     let path = data().join(&sample);
     assert!(!path.exists(), "{} is there already", path.display());
     written(&path, &options(5), &members());

@@ -32,8 +32,7 @@ mod tree;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Entry, EntryId, Index, NodeId, limits};
+use solder_base::types::{Entry, EntryId, Index, NodeId, limits};
 
 pub use self::tree::Position;
 pub(super) use self::tree::Tree;

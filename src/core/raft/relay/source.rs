@@ -3,7 +3,7 @@
 //! Heartbeats are forwarded when they arrive, not on a timer. So they are as fresh at the end of a chain as at its
 //! start, and a source that is cut off from the leader goes silent.
 
-use crate::types::{Bug, EntryId, Index, NodeId};
+use solder_base::types::{Bug, EntryId, Index, NodeId};
 
 use super::{Node, Relay, RelayRequest};
 

@@ -2,12 +2,10 @@
 
 use std::iter::once;
 
-use crate::{
-    raft::{Notice, replication::is_sound},
-    types::{Entry, EntryId, NodeId},
-};
+use solder_base::types::{Entry, EntryId, NodeId};
 
 use super::{Node, Relay, RelayRequest};
+use crate::raft::{Notice, replication::is_sound};
 
 /// Election timeouts allowed for a source's first response, which may need a new connection and a handshake.
 pub(super) const FIRST_ANSWER_TIMEOUTS: u32 = 3;

@@ -16,13 +16,10 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-
-use crate::{
-    raft::{Stage, leader::Leader, node::State, progress::Progress},
-    types::{Index, NodeId},
-};
+use solder_base::types::{Index, NodeId};
 
 use super::{Node, Relay, subscription::FIRST_ANSWER_TIMEOUTS};
+use crate::raft::{Stage, leader::Leader, node::State, progress::Progress};
 
 /// If no other voter can be a source, the leader feeds this many learners, like the followers of a three-node cluster.
 const ROOTS: usize = 2;

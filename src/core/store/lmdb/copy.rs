@@ -17,8 +17,7 @@ use std::{
 
 use heed::{CompactionOption, EnvFlags};
 use rustix::fs::OFlags;
-
-use crate::system::rename;
+use solder_base::system::rename;
 
 use super::{Backend as _, Inspect, Lmdb, Open, Reading, StoreError, Usage, data_path, failed, io_error};
 

@@ -40,8 +40,7 @@ use rustix::{
     fs::{FallocateFlags, fallocate, fstatvfs},
     io::Errno,
 };
-
-use crate::system::{is_copied_on_write, overwrite_in_place, owner_only};
+use solder_base::system::{is_copied_on_write, overwrite_in_place, owner_only};
 
 use self::turns::{ReadTurn, Turns};
 use super::{Backend, FileLock, Inspect, Row, Rows, Snapshot, StoreError, Table, Transaction, Usage, Work};

@@ -2,7 +2,8 @@
 //! and all of them crash now and then. At the end it must have the same content as the senders. Then it becomes a sender itself,
 //! for one of those two.
 
-use solder::{store::*, types::*};
+use solder_base::types::*;
+use solder_core::store::*;
 
 use super::machine::{Machine, Subject, hash};
 

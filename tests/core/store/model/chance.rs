@@ -1,7 +1,7 @@
 //! Commands and reads drawn from a seed. The set of keys is small, so that commands often concern the same keys.
 
 use fastrand::Rng;
-use solder::types::*;
+use solder_base::types::*;
 
 pub(crate) struct Chance {
     pub(crate) rng: Rng,

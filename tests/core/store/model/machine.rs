@@ -5,10 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use solder::{
+use solder_base::types::*;
+use solder_core::{
     snapshot::{SnapshotCursor, next_piece},
     store::*,
-    types::*,
 };
 
 use super::{chance::Chance, reference::Model};

@@ -13,7 +13,7 @@ mod reference;
 
 use std::{ops::Range, panic};
 
-use solder::types::{Bug, Bugs};
+use solder_base::types::{Bug, Bugs};
 
 /// CI runs more seeds. A thousand of them have more than half a million operations.
 const SEEDS: Range<u64> = 0..150;

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder::{
-    store::{self, Lease, RangeDone, RevRecord},
-    types::*,
-};
+use solder_base::types::*;
+use solder_core::store::{self, Lease, RangeDone, RevRecord};
 
 #[derive(Clone)]
 pub(crate) struct Model {

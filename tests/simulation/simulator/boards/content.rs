@@ -1,9 +1,7 @@
 //! The content of a board's store, as clients can see it.
 
-use solder::{
-    store::{RangeCursor, RevRecord, SliceLimits},
-    types::{KeyRange, RangeRequest},
-};
+use solder_base::types::{KeyRange, RangeRequest};
+use solder_core::store::{RangeCursor, RevRecord, SliceLimits};
 
 use super::Board;
 

@@ -1,10 +1,7 @@
 //! Does the work of the flush thread: one transaction at a time.
 
-use solder::{
-    replica::Event,
-    store::StoreError,
-    types::{Index, NodeId},
-};
+use solder_base::types::{Index, NodeId};
+use solder_core::{replica::Event, store::StoreError};
 
 use super::{
     super::{checkers::Verdict, world::World},

@@ -2,9 +2,9 @@
 
 use std::mem;
 
-use solder::{
+use solder_base::types::NodeId;
+use solder_core::{
     replica::{Append, Event},
-    types::NodeId,
     wal::{Record, WalError},
 };
 

@@ -19,11 +19,11 @@ use std::{
     sync::Arc,
 };
 
-use solder::{
+use solder_base::types::{Entry, EntryId, HardState, Membership, NodeId, Start, Starts};
+use solder_core::{
     raft::{Envelope, Memory, Message, Node, Notice, Relay, Role, Ticket},
     replica::{Append, Effect, Event, PeerMessage, Replica, TransferDone, TransferJob},
     store::{Backend, FlushJob, FlushReport, Store, StoreError},
-    types::{Entry, EntryId, HardState, Membership, NodeId, Start, Starts},
     wal::{Record, Wal},
 };
 

@@ -1,10 +1,7 @@
 //! Tells boards which other boards are connected and which have gone, apart from any messages.
 
-use solder::{
-    raft::Memory,
-    replica::Event,
-    types::{NodeId, Term},
-};
+use solder_base::types::{NodeId, Term};
+use solder_core::{raft::Memory, replica::Event};
 
 use super::super::{
     checkers::Verdict,

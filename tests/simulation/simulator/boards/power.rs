@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use solder::{
+use solder_base::types::{Bugs, ClusterId, Membership, NodeId, Start, Starts};
+use solder_core::{
     raft,
     replica::{self, Replica, boot},
     store::{self, Store, StoreError},
-    types::{Bugs, ClusterId, Membership, NodeId, Start, Starts},
     wal::{self, Record, Recovered, Wal, WalError},
 };
 

@@ -2,10 +2,10 @@
 
 use std::{collections::VecDeque, mem};
 
-use solder::{
+use solder_base::types::{Entry, EntryId, KeyRange, KeyRev, NodeId, Payload};
+use solder_core::{
     replica::{Event, TransferDone, TransferJob, jobs},
     store::{SliceLimits, StoreError},
-    types::{Entry, EntryId, KeyRange, KeyRev, NodeId, Payload},
 };
 
 use super::{

@@ -1,0 +1,10 @@
+//! Types and helpers that every other Solder crate uses. This crate is internal, and its API may change at any time.
+
+pub mod budget;
+pub mod dbus;
+pub mod input;
+pub mod logging;
+pub mod signal;
+pub mod system;
+pub mod tls;
+pub mod types;

@@ -1,0 +1,181 @@
+//! Small async helpers: wake-up signals between tasks, deadlines, timeouts and optional jobs. Not Unix signals.
+
+use std::{
+    future::{Future, pending},
+    pin::Pin,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, Wake, Waker},
+    time::{Duration, Instant},
+};
+
+use async_io::Timer;
+use futures_lite::{
+    StreamExt as _,
+    future::{or, yield_now},
+    stream,
+};
+use smol::{
+    LocalExecutor,
+    channel::{Receiver, Sender, bounded},
+};
+
+/// Lets one task wake another. If it is raised while no task waits, the next wait returns immediately. Several raises
+/// before a wait count as one.
+#[derive(Debug)]
+pub struct Signal(Sender<()>, Receiver<()>);
+
+impl Default for Signal {
+    fn default() -> Signal {
+        Signal::new()
+    }
+}
+
+impl Signal {
+    pub fn new() -> Signal {
+        let (sender, receiver) = bounded(1);
+        Signal(sender, receiver)
+    }
+
+    pub fn raise(&self) {
+        // If the channel is full, the signal is raised already.
+        let _ = self.0.try_send(());
+    }
+
+    pub async fn raised(&self) {
+        // Both ends are in this struct, so the channel cannot be closed.
+        let _ = self.1.recv().await;
+    }
+}
+
+/// Waits until `due`, or forever if it is `None`. Always yields, even if `due` has passed. All tasks share the main
+/// thread, so a loop on an expired deadline would otherwise block the whole member.
+pub async fn moment(due: Option<Instant>) {
+    match due {
+        Some(due) => drop(Timer::at(due).await),
+        None => pending().await,
+    }
+    yield_now().await;
+}
+
+/// Waits for an event and then returns `value`. This gives the branches of a race a common type.
+pub async fn returning<T>(event: impl Future, value: T) -> T {
+    event.await;
+    value
+}
+
+/// Returns `None` if the work does not finish in time.
+pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    let timeout = async {
+        Timer::after(limit).await;
+        None
+    };
+    or(async { Some(work.await) }, timeout).await
+}
+
+/// Runs all futures concurrently, and returns their results in the same order.
+pub async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+    let executor = LocalExecutor::new();
+    let tasks: Vec<_> = futures.into_iter().map(|future| executor.spawn(future)).collect();
+    executor.run(stream::iter(tasks).then(|task| task).collect()).await
+}
+
+/// A boxed future that a task polls alongside its other work.
+pub type Job<T> = Pin<Box<dyn Future<Output = T>>>;
+
+/// Waits for a job, if there is one, and removes it when it is done. Cancel-safe.
+pub async fn finished<F: Future + Unpin>(job: &mut Option<F>) -> F::Output {
+    let done = match job {
+        Some(job) => job.await,
+        None => pending().await,
+    };
+    *job = None;
+    done
+}
+
+/// Wraps a future so that it is polled only after its own waker has fired. It then costs almost nothing to race it
+/// against a future that is woken for every request.
+pub struct Apart<F> {
+    future: Pin<Box<F>>,
+    alarm: Arc<Alarm>,
+}
+
+struct Alarm {
+    is_raised: AtomicBool,
+    outer: Mutex<Waker>,
+}
+
+impl<F> Apart<F> {
+    pub fn new(future: F) -> Apart<F> {
+        let alarm = Alarm { is_raised: AtomicBool::new(true), outer: Mutex::new(Waker::noop().clone()) };
+        Apart { future: Box::pin(future), alarm: alarm.into() }
+    }
+}
+
+impl Wake for Alarm {
+    fn wake(self: Arc<Self>) {
+        if !self.is_raised.swap(true, Ordering::AcqRel) {
+            let outer = self.outer.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            outer.wake();
+        }
+    }
+}
+
+impl<F: Future> Future for Apart<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        // Store the waker before checking the flag, so that a concurrent wake-up is not lost.
+        self.alarm.outer.lock().unwrap_or_else(PoisonError::into_inner).clone_from(context.waker());
+        if !self.alarm.is_raised.swap(false, Ordering::AcqRel) {
+            return Poll::Pending;
+        }
+        let waker = Waker::from(self.alarm.clone());
+        self.future.as_mut().poll(&mut Context::from_waker(&waker))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{cell::Cell, future::poll_fn};
+
+    use futures_lite::future::or;
+
+    use super::*;
+
+    #[test]
+    fn a_future_apart_is_polled_only_when_it_was_woken() {
+        let (polls, own, are_done) = (Cell::new(0), Cell::new(None::<Waker>), Cell::new(false));
+        let apart = Apart::new(poll_fn(|context| {
+            own.set(Some(context.waker().clone()));
+            if polls.replace(polls.get() + 1) == 0 { Poll::Pending } else { Poll::Ready(()) }
+        }));
+        let busy = async {
+            for _ in 0..5 {
+                yield_now().await;
+            }
+            are_done.set(polls.get() == 1);
+            own.take().expect("it was polled").wake();
+            pending().await
+        };
+        async_io::block_on(or(busy, apart));
+        assert_eq!((are_done.get(), polls.get()), (true, 2), "the other future was polled meanwhile");
+    }
+
+    #[test]
+    fn waiting_for_the_past_lets_others_run() {
+        let past = async {
+            loop {
+                moment(Some(Instant::now())).await;
+            }
+        };
+        let other = async {
+            for _ in 0..3 {
+                yield_now().await;
+            }
+        };
+        async_io::block_on(or(past, other));
+    }
+}

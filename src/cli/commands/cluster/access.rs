@@ -1,0 +1,126 @@
+//! `solder access`: creates, lists and revokes the access tokens that let a laptop, a phone or another machine use the
+//! store.
+
+use std::{io::IsTerminal as _, time::Duration};
+
+use clap::Subcommand;
+use solder_base::input;
+use solder_client::rpc::{AccessEndRequest, AccessEndResponse, AccessNewRequest, AccessStatus, WireEnds};
+
+use super::invite::about;
+use crate::{
+    Answer, Failure, Output, Session,
+    output::{print::Row, qr},
+    support::values,
+};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Print a code that opens the page on a phone, and a URL for 'solder login' on a laptop. All boards serve both by https.
+    New {
+        /// What the machine is called in 'solder access list', for example laptop.
+        name: String,
+        /// It can read, and change nothing.
+        #[arg(long)]
+        read_only: bool,
+        /// It can use only keys that begin with this.
+        #[arg(long, value_name = "KEY")]
+        prefix: Option<String>,
+        /// How long the access lasts; 0: until it is revoked.
+        #[arg(long, value_name = "DURATION", default_value = "0", value_parser = values::time)]
+        ttl: Duration,
+    },
+    /// List the accesses, without their secrets.
+    List,
+    /// End an access on all boards at once. Lists the wires to outputs that it could command: they go on working.
+    Revoke {
+        name: String,
+        /// Remove these wires.
+        #[arg(long)]
+        wires: bool,
+    },
+}
+
+pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
+    match command {
+        Command::New { name, read_only, prefix, ttl } => {
+            // An empty prefix is probably an unset variable in a script.
+            if prefix.as_ref().is_some_and(String::is_empty) {
+                return Err(Failure::bad_arguments(
+                    "--prefix is empty, so the access would have no limits: leave --prefix out if it is for all keys",
+                ));
+            }
+            let (ttl, prefix) = (input::whole_seconds(ttl), prefix.unwrap_or_default());
+            let request = AccessNewRequest { name, read_only, prefix: prefix.into_bytes().into(), ttl };
+            let response = session.client.access_new(&request).await?;
+            session.print(&Answer::AccessMade(&response))?;
+            advise(&request.name, &response.page);
+        }
+        Command::List => session.print(&Answer::Accesses(&session.client.accesses().await?))?,
+        Command::Revoke { name, wires } => {
+            let request = AccessEndRequest { name: name.clone(), wires };
+            let revoked = session.client.access_end(&request).await?;
+            let mut output = Output::new();
+            output.line(format_args!("access {name} revoked"));
+            if wires {
+                for WireEnds { input, output: lamp } in &revoked.wires {
+                    output.line(format_args!("{input} no longer switches {lamp}"));
+                }
+            }
+            drop(output);
+            advise_after(&revoked, wires);
+        }
+    }
+    Ok(())
+}
+
+/// Explains how to use a new token. Prints to standard error, so that standard output has only the URL for
+/// `solder login`. `page` is the sign-in URL for the web UI, and is empty if the board runs an older version.
+fn advise(name: &str, page: &str) {
+    if !page.is_empty() {
+        let code = if std::io::stderr().is_terminal() { qr::code(page) } else { None };
+        let scan = if code.is_some() { "scan this code, or " } else { "" };
+        eprint!("{}", code.map_or_else(String::new, |code| format!("\n{code}\n")));
+        tell!(
+            "on a phone: {scan}open {page}\n  It works once, for 10 minutes. The browser warns of an unknown certificate \
+             the first time: go on to the page"
+        );
+    }
+    tell!(
+        "on a laptop: run `solder login` and paste the URL that begins with https:// and has /access/. It holds the secret, which is \
+         shown only now\nto end the access, run\n  solder access revoke {name}"
+    );
+}
+
+/// Warns about what outlives a revoked token: wires that keep working, and boards that still accept the token.
+fn advise_after(revoked: &AccessEndResponse, are_wires_removed: bool) {
+    if !are_wires_removed && !revoked.wires.is_empty() {
+        let wires = revoked.wires.iter();
+        let wires: Vec<String> = wires.map(|wire| format!("  {} {}", wire.input, wire.output)).collect();
+        tell!(
+            "these wires switch outputs that the access could command, and go on working:\n{}\nif one should not, run\n  solder gpio \
+             wire INPUT OUTPUT --remove",
+            wires.join("\n")
+        );
+    }
+    if !revoked.unaware.is_empty() {
+        tell!(
+            "Warning: these boards are offline or out of date, and accept the token until they catch up: {}",
+            revoked.unaware.join(", ")
+        );
+    }
+}
+
+/// Formats a token as a row of `solder access list`.
+pub(crate) fn row(access: &AccessStatus) -> Row {
+    let keys = match &*String::from_utf8_lossy(&access.prefix) {
+        "" => "all keys".to_owned(),
+        prefix => prefix.to_owned(),
+    };
+    vec![
+        ("Name", access.name.clone()),
+        ("Rights", if access.read_only { "read" } else { "read and write" }.into()),
+        ("Keys", keys),
+        ("Left", if access.ttl < 0 { "until revoked".to_owned() } else { about(access.ttl) }),
+    ]
+}

@@ -1,0 +1,75 @@
+//! `solder discovery`: creates a discovery URL for a new cluster (`new`), or runs a standalone discovery service
+//! (`serve`).
+
+mod new;
+
+use clap::{Args, Subcommand};
+use solder_server::{config, run};
+
+use crate::{Failure, Globals, Session};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Make a discovery URL for a new cluster, and print it.
+    ///
+    /// Boards that are started with it find each other. The part after the # is a secret of 128 bits, by which they trust each
+    /// other: it is made on this machine and never sent, neither now nor by the boards. etcd members (up to 3.6) accept the URL,
+    /// too.
+    New(new::New),
+    /// Run a discovery service for all clients, and nothing else.
+    Serve(Serve),
+}
+
+/// The flags of `solder serve` that apply here, with the same names and variables.
+#[derive(Args)]
+pub(crate) struct Serve {
+    /// Addresses on which it is served [default: http://[::]:2379].
+    #[arg(long, value_name = "URLS")]
+    listen_client_urls: Option<String>,
+    /// Start of the URLs that are printed for clients that send no Host header [default: --listen-client-urls].
+    #[arg(long, value_name = "URLS")]
+    advertise_client_urls: Option<String>,
+    /// More addresses for /metrics and /health alone.
+    #[arg(long, value_name = "URLS")]
+    listen_metrics_urls: Option<String>,
+    /// Data directory [default: systemd's StateDirectory, else solder-discovery].
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<String>,
+    /// Settings in TOML, as those of `solder serve`.
+    #[arg(long, value_name = "FILE")]
+    config_file: Option<String>,
+    /// Profile of the board, as for `solder serve`.
+    #[arg(long)]
+    board: Option<String>,
+    /// debug, info, warn, error, panic or fatal [default: info].
+    #[arg(long, value_name = "LEVEL")]
+    log_level: Option<String>,
+    /// 'console': readable lines; 'json': a JSON object on each line [default: console].
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<String>,
+}
+
+pub(crate) fn run(command: Command, globals: Globals) -> Result<(), Failure> {
+    match command {
+        Command::New(arguments) => {
+            let session = Session::new(globals, true, false)?;
+            async_io::block_on(session.explained(new::run(&arguments, &session)))
+        }
+        Command::Serve(arguments) => serve(arguments).map_err(Failure::daemon),
+    }
+}
+
+fn serve(arguments: Serve) -> Result<(), String> {
+    let flags = config::Flags::of_discovery([
+        ("listen-client-urls", arguments.listen_client_urls),
+        ("advertise-client-urls", arguments.advertise_client_urls),
+        ("listen-metrics-urls", arguments.listen_metrics_urls),
+        ("data-dir", arguments.data_dir),
+        ("config-file", arguments.config_file),
+        ("board", arguments.board),
+        ("log-level", arguments.log_level),
+        ("log-format", arguments.log_format),
+    ]);
+    let settings = config::load(&flags)?;
+    run::serve(&settings)
+}

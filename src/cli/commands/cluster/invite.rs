@@ -1,0 +1,149 @@
+//! `solder invite`: creates, lists and revokes the invite URLs that let boards join the cluster.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use solder_base::input;
+use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest, InviteStatus};
+
+use crate::{Answer, Failure, Session, output::print::Row, say, support::values};
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// How long the URL admits boards; 0: for ever, for an image that is written to every card.
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = values::time)]
+    ttl: Duration,
+    /// How many boards it admits; 0: any number.
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = values::whole::<u32>(0..=u32::MAX.into()))]
+    uses: u32,
+    /// Role of these boards: 'auto' becomes a voter when the cluster needs one, 'replica' holds the data and never votes.
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Role::Auto)]
+    role: Role,
+    /// List the invitations that are still valid, without their secrets.
+    #[arg(long, conflicts_with_all = ["revoke", "uses", "role"])]
+    list: bool,
+    /// Revoke an invitation: its ID, or its URL.
+    #[arg(long, value_name = "ID")]
+    revoke: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Role {
+    Auto,
+    Replica,
+}
+
+pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
+    if arguments.list {
+        let response = session.client.invites().await?;
+        return session.print(&Answer::Invites(&response));
+    }
+    if let Some(id) = arguments.revoke.as_deref().map(id_in) {
+        session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await?;
+        return say(format_args!("invitation {id} revoked"));
+    }
+    let request = InviteRequest {
+        ttl: input::whole_seconds(arguments.ttl),
+        uses: arguments.uses,
+        replica: arguments.role == Role::Replica,
+    };
+    let response = session.client.invite(&request).await?;
+    session.print(&Answer::Invited(&response))?;
+    advise(&request, &response);
+    Ok(())
+}
+
+/// Explains how to use a new invitation. Prints to standard error, so that standard output has only the URL.
+fn advise(request: &InviteRequest, response: &InviteResponse) {
+    let boards = match request.uses {
+        0 => "any number of boards".to_owned(),
+        1 => "one board".into(),
+        uses => format!("{uses} boards"),
+    };
+    let time = match response.ttl {
+        0 => "for ever".to_owned(),
+        ttl => format!("for {}", in_words(ttl)),
+    };
+    tell!(
+        "this URL admits {boards} {time}: on each, run `sudo solder join` and paste it; where Solder does not run as a service, run
+  \
+         solder serve --discovery '{}'",
+        response.url
+    );
+    if !response.near_url.is_empty() {
+        tell!(
+            "or, in this board's network, with a URL that stays valid when addresses change\n  solder serve --discovery '{}'",
+            response.near_url
+        );
+    }
+    tell!(
+        "start this board with the same --discovery from now on: it keeps its data, and if its card is ever lost, it joins the \
+         cluster again instead of starting an empty store"
+    );
+    if response.ttl == 0 {
+        tell!(
+            "this URL does not expire: anyone who finds it, on a lost card or in an image, can join the cluster and read all \
+             its data. To revoke it, run\n  solder invite --revoke {}",
+            response.id
+        );
+    }
+}
+
+/// Extracts the invitation ID from `text`, which is either the ID or a whole invite URL.
+fn id_in(text: &str) -> String {
+    let url = input::plain_url(text);
+    let path = url.split('#').next().unwrap_or_default().trim_end_matches('/');
+    path.rsplit('/').next().unwrap_or_default().to_ascii_lowercase()
+}
+
+fn in_words(seconds: i64) -> String {
+    match seconds {
+        s if s % 86_400 == 0 && s > 86_400 => format!("{} days", s / 86_400),
+        s if s % 3600 == 0 => format!("{} h", s / 3600),
+        s if s % 60 == 0 => format!("{} min", s / 60),
+        s => format!("{s} s"),
+    }
+}
+
+/// The remaining time, rounded to one unit.
+pub(crate) fn about(seconds: i64) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", (seconds + 30) / 60),
+        7_200..172_800 => format!("{} h", (seconds + 1_800) / 3_600),
+        _ => format!("{} days", (seconds + 43_200) / 86_400),
+    }
+}
+
+/// Formats an invitation as a row of `solder invite --list`.
+pub(crate) fn row(invite: &InviteStatus) -> Row {
+    let uses = match invite.uses {
+        0 => invite.used.to_string(),
+        most => format!("{} of {most}", invite.used),
+    };
+    vec![
+        ("ID", invite.id.clone()),
+        ("Role", if invite.replica { "replica" } else { "auto" }.into()),
+        ("Used", uses),
+        ("Left", if invite.ttl < 0 { "for ever".to_owned() } else { about(invite.ttl) }),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_people_write() {
+        for text in ["89ab", "https://10.0.0.1:2380/join/89ab#00.11", "http://10.0.0.1:2379/89ab/", " 89ab "]
+        {
+            assert_eq!(id_in(text), "89ab", "{text}");
+        }
+    }
+
+    #[test]
+    fn what_people_read() {
+        let said = [7, 119, 150, 86_399, 604_790].map(about);
+        assert_eq!(said, ["7 s", "119 s", "3 min", "24 h", "7 days"]);
+    }
+}

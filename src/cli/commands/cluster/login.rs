@@ -1,0 +1,336 @@
+//! `login` and `logout`: save and delete the access token that commands on this machine use to reach a cluster.
+//!
+//! ```text
+//!   ~/.config/solder/   0700
+//!     login.toml        0600   board addresses and key hashes, token name and secret, CA fingerprint
+//!     ca.crt                   the CA's certificate, for curl and other programs
+//! ```
+
+use std::{
+    fs::{self, DirBuilder},
+    io,
+    net::IpAddr,
+    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
+    path::PathBuf,
+    sync::Arc,
+};
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use solder_base::{
+    input::{self, Url},
+    system::write_whole,
+    tls::{Trust, pem, sha256},
+    types::from_hex,
+};
+use solder_client::{
+    client::{Client, Endpoint, Security},
+    rpc::{KnownMember, KnownMembersResponse},
+};
+use solder_node::member::{AccessUrl, distinct};
+
+use crate::{Failure, Globals, Output, say, support::pasted};
+
+/// The maximum number of saved addresses. More would not make a command more likely to succeed.
+const BOARDS_MAX: usize = 8;
+
+/// Up to this many of the saved addresses are host names, which stay valid when all IP addresses change.
+const NAMES_MAX: usize = 3;
+
+const ABOUT: &str = "# Made by `solder login`. Keep it secret: anyone who has it can use the cluster.\n";
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Not needed: the URL is asked for, or read from standard input, so that its secret is in no history of commands.
+    #[arg(hide = true)]
+    url: Option<String>,
+    /// Trust any board of the cluster's CA once more, and learn its boards anew: after all of them were restored or replaced.
+    #[arg(long, conflicts_with = "url")]
+    forget_boards: bool,
+}
+
+/// The contents of `login.toml`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Login {
+    /// `host:port` of the boards.
+    boards: Vec<String>,
+    /// The part after `/access/` of the URL that `solder access new` printed.
+    access: String,
+    /// Hex SHA-256 hashes of the boards' HTTPS keys. The secret is sent only to servers with one of these keys, because
+    /// a removed or stolen board keeps its certificate. If empty, any certificate signed by the CA is trusted. That
+    /// happens when a board runs an older version, which does not publish its key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    keys: Vec<String>,
+}
+
+impl Login {
+    /// Loads the saved login, or returns `None` if there is none. Fails if the file is unusable.
+    pub(crate) fn find() -> Result<Option<Login>, Failure> {
+        let Some(path) = folder().map(|folder| folder.join("login.toml")) else { return Ok(None) };
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            // The file belongs to another user, for example after `su`. Ignore it.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(None),
+            text => text.map_err(|error| Failure::of_file(&path, &error))?,
+        };
+        let read = toml::from_str(&text).map_err(|error| error.message().to_owned());
+        read.and_then(|login: Login| login.url().map(|_| login)).map(Some).map_err(|error| {
+            Failure::error(format_args!(
+                "{} cannot be used: {error}: run `solder login` again",
+                path.display()
+            ))
+        })
+    }
+
+    fn of(url: &AccessUrl, given: &str) -> Login {
+        let access = given.split_once("/access/").map_or("", |(_, access)| access);
+        Login { boards: url.hosts.clone(), access: access.to_owned(), keys: Vec::new() }
+    }
+
+    fn url(&self) -> Result<AccessUrl, String> {
+        AccessUrl::parse(&format!("https://{}/access/{}", self.boards.join(","), self.access))
+    }
+
+    /// Updates the saved list of boards, and stops trusting removed boards. Errors are ignored, because the old list is
+    /// still usable.
+    pub(crate) async fn refresh(self, client: &Client) {
+        let Some(path) = folder().map(|folder| folder.join("login.toml")) else { return };
+        if let Ok(list) = client.known_members().await {
+            let login = self.clone().learn(&list);
+            if login != self {
+                let _ = write_whole(&path, &login.text());
+            }
+        }
+    }
+
+    fn learn(self, list: &KnownMembersResponse) -> Login {
+        let serves =
+            |member: &&KnownMember| member.client_urls.iter().any(|url| Url::https_host(url).is_some());
+        let told = list.members.iter().filter(|member| !member.https_key.is_empty());
+        let mut told: Vec<String> = told.map(|member| member.https_key.clone()).collect();
+        told.sort_unstable();
+        let is_whole = list.members.iter().filter(serves).all(|member| !member.https_key.is_empty());
+        // If all boards have published keys before, a board without one is new and will publish its key soon.
+        let learns = !told.is_empty() && (is_whole || !self.keys.is_empty());
+        Login { boards: boards(list, &self.boards), keys: if learns { told } else { self.keys }, ..self }
+    }
+
+    fn text(&self) -> String {
+        format!("{ABOUT}{}", toml::to_string(self).expect("it is text"))
+    }
+
+    /// The TLS trust settings and credentials for this cluster's HTTPS endpoints.
+    pub(crate) fn security(&self) -> Result<Security, String> {
+        let url = self.url()?;
+        let keys: Option<Vec<[u8; 32]>> = self.keys.iter().map(|key| from_hex(key)).collect();
+        match keys.ok_or("a key of a board is not complete")? {
+            keys if keys.is_empty() => security(&url),
+            keys => Security::new(&Trust::Known(keys), None, Some(authorization(&url))),
+        }
+    }
+
+    /// The saved boards as endpoints, with TLS settings and credentials.
+    pub(crate) fn endpoints(&self) -> Result<Vec<Endpoint>, String> {
+        secured(&self.url()?, self.security()?)
+    }
+
+    fn write(&self, ca: &[u8]) -> Result<PathBuf, Failure> {
+        let folder =
+            folder().ok_or_else(|| Failure::error("this user has no home directory for the access"))?;
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+        made.map_err(|error| Failure::of_file(&folder, &error))?;
+        let text = self.text();
+        let ca_path = folder.join("ca.crt");
+        write_whole(&ca_path, &pem("CERTIFICATE", ca))
+            .and_then(|()| fs::set_permissions(&ca_path, fs::Permissions::from_mode(0o644)))
+            .map_err(|error| Failure::of_file(&ca_path, &error))?;
+        let path = folder.join("login.toml");
+        write_whole(&path, &text).map_err(|error| Failure::of_file(&path, &error))?;
+        Ok(ca_path)
+    }
+}
+
+/// The endpoints in an access URL, configured with its secret and its pinned CA.
+pub(crate) fn endpoints(url: &AccessUrl) -> Result<Vec<Endpoint>, String> {
+    secured(url, security(url)?)
+}
+
+fn secured(url: &AccessUrl, security: Security) -> Result<Vec<Endpoint>, String> {
+    let security = Arc::new(security);
+    let endpoint = |host: &String| Ok(format!("https://{host}").parse::<Endpoint>()?.secured(&security));
+    url.hosts.iter().map(endpoint).collect()
+}
+
+pub(crate) fn security(url: &AccessUrl) -> Result<Security, String> {
+    Security::new(&Trust::Pinned(url.pin), None, Some(authorization(url)))
+}
+
+fn authorization(url: &AccessUrl) -> String {
+    format!("Bearer {}", url.credential.token())
+}
+
+/// `$XDG_CONFIG_HOME/solder`, usually `~/.config/solder`.
+fn folder() -> Option<PathBuf> {
+    let set = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    Some(set.or_else(|| Some(input::home()?.join(".config")))?.join("solder"))
+}
+
+/// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login would.
+fn forget_boards(globals: &Globals) -> Result<(), Failure> {
+    let login =
+        Login::find()?.ok_or_else(|| Failure::error("this machine has no access: run `solder login`"))?;
+    let login = Login { keys: Vec::new(), ..login };
+    let url = login.url()?;
+    let (list, ca) = async_io::block_on(ask(&url, globals))?;
+    let login = login.learn(&list);
+    login.write(&ca)?;
+    say(format_args!("the boards are known anew: {}", login.boards.join(", ")))
+}
+
+pub(crate) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure> {
+    if arguments.forget_boards {
+        return forget_boards(globals);
+    }
+    let prompt = "URL that `solder access new` has printed on a board";
+    let given = pasted::url(arguments.url, prompt, |text| AccessUrl::parse(text).is_ok())?;
+    let url = AccessUrl::parse(&given)?;
+    let (list, ca) = async_io::block_on(ask(&url, globals))?;
+    let login = Login::of(&url, &given).learn(&list);
+    let ca_path = login.write(&ca)?;
+    let (board, credential) = (&login.boards[0], &url.credential);
+    Output::new().line(format_args!(
+        "commands on this machine use the cluster at {} now, as {}",
+        login.boards.join(", "),
+        credential.name
+    ));
+    tell!(
+        "with curl: curl --cacert {} -u {}:{} https://{board}/kv/KEY\nother programs: header Authorization, token {}\n`solder logout` \
+         ends this",
+        ca_path.display(),
+        credential.name,
+        credential.secret,
+        credential.token()
+    );
+    Ok(())
+}
+
+/// Fetches the cluster's members and its CA certificate.
+async fn ask(url: &AccessUrl, globals: &Globals) -> Result<(KnownMembersResponse, Vec<u8>), Failure> {
+    let client = Client::new(globals.options(endpoints(url)?));
+    let shown = client.certificates().await?;
+    let ca = shown.into_iter().find(|der| sha256(der) == url.pin).ok_or_else(|| {
+        Failure::error("the board does not show the certificate whose fingerprint is in the URL")
+    })?;
+    Ok((client.known_members().await?, ca))
+}
+
+/// Builds the list of addresses to save, with IP addresses first and host names last. Within each group, the published
+/// HTTPS addresses come first, then the `known` addresses, then names guessed as `MEMBER.local`.
+fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
+    let (mut published, mut guessed) = (Vec::new(), Vec::new());
+    for member in &list.members {
+        for place in member.client_urls.iter().filter_map(|url| Url::https_host(url)) {
+            if let Some((_, port)) = place.rsplit_once(':').filter(|_| !member.name.is_empty()) {
+                let url = format!("https://{}.local:{port}", member.name);
+                guessed.extend(Url::https_host(&url));
+            }
+            published.push(place);
+        }
+    }
+    let all = distinct(published.into_iter().chain(known.iter().cloned()).chain(guessed));
+    let (mut names, mut addresses): (Vec<_>, Vec<_>) = all.into_iter().partition(|place| is_name(place));
+    names.truncate(NAMES_MAX);
+    addresses.truncate(BOARDS_MAX - names.len());
+    [addresses, names].concat()
+}
+
+/// Whether `place` has a host name, such as `kitchen.local:2379`, rather than an IP address.
+fn is_name(place: &str) -> bool {
+    let host = place.rsplit_once(':').map_or(place, |(host, _)| host);
+    host.trim_matches(['[', ']']).split('%').next().is_some_and(|host| host.parse::<IpAddr>().is_err())
+}
+
+pub(crate) fn logout() -> Result<(), Failure> {
+    let folder = folder().unwrap_or_default();
+    let path = folder.join("login.toml");
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Err(Failure::error("there is no access here to give up"));
+        }
+        removed => removed.map_err(|error| Failure::of_file(&path, &error))?,
+    }
+    // The CA certificate is not secret, so a failure to delete it does not matter.
+    let _ = fs::remove_file(folder.join("ca.crt"));
+    say("this machine has no access any more; to end it on the boards, too, run `solder access revoke` there")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A board that was removed, or whose card was stolen, still has its certificate.
+    #[test]
+    fn only_known_boards_get_the_secret() {
+        let member = |key: &str| KnownMember {
+            client_urls: vec!["https://10.0.0.5:2379".into()],
+            https_key: key.repeat(32),
+            ..KnownMember::default()
+        };
+        let login = |keys: &[&str]| Login {
+            boards: Vec::new(),
+            access: String::new(),
+            keys: keys.iter().map(|key| key.repeat(32)).collect(),
+        };
+        let learned = |known: &[&str], told: &[&str]| {
+            let members = told.iter().map(|key| member(key)).collect();
+            let list = KnownMembersResponse { members, ..KnownMembersResponse::default() };
+            login(known).learn(&list).keys.iter().map(|key| key[..2].to_owned()).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(learned(&[], &["0a", "0b"]), "0a 0b");
+        assert_eq!(learned(&[], &["0a", ""]), "", "a board of an older build");
+        assert_eq!(
+            learned(&["0a", "0b"], &["0a", ""]),
+            "0a",
+            "0b was removed, and the new board tells its key soon"
+        );
+        assert_eq!(learned(&["0a"], &[""]), "0a");
+    }
+
+    #[test]
+    fn a_login_as_it_is_kept() {
+        let given = format!(
+            "https://10.0.0.5:2379,10.0.0.6:2379/access/laptop#{}.{}",
+            "0f".repeat(16),
+            "a0".repeat(32)
+        );
+        let url = AccessUrl::parse(&given).expect("a good one");
+        let login = Login::of(&url, &given);
+        let text = toml::to_string(&login).expect("it is text");
+        assert_eq!(toml::from_str::<Login>(&text).as_ref(), Ok(&login));
+        assert_eq!(login.url(), Ok(url));
+        let endpoints = login.endpoints().expect("good ones");
+        assert_eq!(
+            endpoints.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            ["https://10.0.0.5:2379", "https://10.0.0.6:2379"]
+        );
+    }
+
+    /// The IP addresses of all boards may change at the same time.
+    #[test]
+    fn names_stay_behind_however_many_addresses_there_are() {
+        let member = |name: &str, network: u8| KnownMember {
+            name: name.into(),
+            client_urls: (1..=4).map(|host| format!("http://10.0.{network}.{host}:2379")).collect(),
+            ..KnownMember::default()
+        };
+        let members = vec![member("kitchen", 1), member("hall", 2), member("attic", 3)];
+        let list = KnownMembersResponse { members, ..KnownMembersResponse::default() };
+        let known = ["solder.example:2379", "10.0.9.9:2379"].map(str::to_owned);
+        let kept = boards(&list, &known);
+        assert_eq!(kept.len(), BOARDS_MAX);
+        assert_eq!(kept[0], "10.0.1.1:2379");
+        assert_eq!(kept[5..], ["solder.example:2379", "kitchen.local:2379", "hall.local:2379"]);
+        let none = boards(&KnownMembersResponse::default(), &known);
+        assert_eq!(none, ["10.0.9.9:2379", "solder.example:2379"], "addresses need no resolver");
+    }
+}

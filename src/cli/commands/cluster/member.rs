@@ -1,0 +1,290 @@
+//! `member list|add|remove|update|promote|renew-key`: manages the members of the cluster.
+
+use clap::{Args, Subcommand};
+use solder_base::{input, types::Error};
+use solder_client::{
+    client::ClientError,
+    rpc::{
+        ClusterPositionsRequest, ClusterRolesResponse, Member, MemberAddRequest, MemberEndRequest,
+        MemberEndResponse, MemberListRequest, MemberPromoteRequest, MemberUpdateRequest,
+    },
+};
+
+use super::{member_id, peer_url, targets::called};
+use crate::{Answer, Failure, Format, Output, Session, output::go};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// List the members.
+    List {
+        /// Show how far behind each member is, and which member feeds it. Where the cluster chooses its voters, that is the default,
+        /// except for plain lines in a pipe.
+        #[arg(long)]
+        positions: bool,
+        /// Ignored, as by etcdctl.
+        #[arg(hide = true)]
+        ignored: Vec<String>,
+    },
+    /// Add a member to the list, and print the settings with which to start its board.
+    Add(Add),
+    /// Remove a member for good.
+    Remove {
+        /// The member: its name or its id.
+        member: Vec<String>,
+        /// Its card is lost or stolen: end all invitations, too, so that it cannot join again.
+        #[arg(long)]
+        stolen: bool,
+    },
+    /// Change the peer URLs of a member.
+    Update(Update),
+    /// Make a learner a voter.
+    Promote {
+        /// The member: its name or its id.
+        member: Vec<String>,
+    },
+    /// Replace the TLS key by which the others identify a member.
+    RenewKey {
+        /// The member, by name or id [default: the one at --endpoints].
+        member: Option<String>,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Add {
+    /// The new member's name.
+    name: Vec<String>,
+    /// Its peer URL, at which the other members connect to it: http://HOST:PORT or https://HOST:PORT.
+    #[arg(long, value_name = "URL,..")]
+    peer_urls: Option<String>,
+    /// Add it as a learner, which receives all data and does not vote until it is promoted.
+    #[arg(long)]
+    learner: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Update {
+    /// The member: its name or its id.
+    member: Vec<String>,
+    /// Its new peer URL, at which the other members connect to it.
+    #[arg(long, value_name = "URL,..")]
+    peer_urls: Option<String>,
+}
+
+/// In etcdctl mode, prints exactly what etcdctl prints.
+pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
+    match command {
+        Command::List { positions, .. } => list(positions, session).await,
+        Command::Add(arguments) => add(arguments, session).await,
+        Command::Remove { member, stolen } => {
+            // Try the lookup first, because a name may look like an ID.
+            let id = match (id_of(&member, session).await, removed_id(&member).filter(|_| stolen)) {
+                (Err(_), Some(id)) => id,
+                (found, _) => found?,
+            };
+            let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
+            let (header, members) = (&response.header, &response.members);
+            let answer = Answer::MemberChanged { id, done: "removed from", added: None, header, members };
+            session.print(&answer)?;
+            if !session.as_etcdctl {
+                tell_of_card(id, stolen, &response);
+            }
+            Ok(())
+        }
+        Command::Update(arguments) => update(arguments, session).await,
+        Command::Promote { member } => {
+            let id = id_of(&member, session).await?;
+            let response = session.client.member_promote(&MemberPromoteRequest { id }).await?;
+            let (header, members) = (&response.header, &response.members);
+            session.print(&Answer::MemberChanged { id, done: "promoted in", added: None, header, members })
+        }
+        Command::RenewKey { member: None } => renew_key(session).await,
+        Command::RenewKey { member: Some(member) } => {
+            // Any member can ask another member to renew its key.
+            let id = member_id::find(&member, session).await?;
+            session.print(&Answer::KeyRenewed(id, &session.client.member_renew_key_of(id).await?))
+        }
+    }
+}
+
+/// Renews the key of the member at the endpoint, which must be the only endpoint. This request cannot name a member.
+async fn renew_key(session: &Session) -> Result<(), Failure> {
+    if session.endpoints().len() > 1 {
+        return Err(Failure::bad_arguments(format_args!(
+            "only a member itself can renew its key: name that member, or give one endpoint, not [{}]",
+            session.endpoint_list()
+        )));
+    }
+    let response = session.client.member_renew_key().await?;
+    let id = response.header.as_ref().map_or(0, |header| header.member_id);
+    session.print(&Answer::KeyRenewed(id, &response))
+}
+
+/// Parses the argument as an ID without a lookup. A member that is already removed is no longer in the member list.
+fn removed_id(member: &[String]) -> Option<u64> {
+    match member {
+        [id] if id.len() > 8 => u64::from_str_radix(id, 16).ok(),
+        _ => None,
+    }
+}
+
+/// Tells the user what someone could still do with the removed board's SD card.
+fn tell_of_card(id: u64, stolen: bool, response: &MemberEndResponse) {
+    let invitations = response.invitations.join(", ");
+    match (stolen, response.is_shut_out) {
+        (true, false) => tell!(
+            "Warning: this board has an older build and has ended no invitation: `solder invite --list` shows those that are left, and \
+             `solder invite --revoke ID` ends one"
+        ),
+        (true, true) => {
+            if !invitations.is_empty() {
+                tell!("ended the invitations {invitations}: `solder invite` makes new ones");
+            }
+            if !response.accesses.is_empty() {
+                tell!(
+                    "the card of a voter holds the CA key, so the boards make a new CA for https, as soon as all of them run a build that \
+                     can take it. Then phones, browsers and curl need a new access: {}. For each, run\n  solder access revoke NAME\n  \
+                     solder access new NAME",
+                    response.accesses.join(", ")
+                );
+            }
+        }
+        (false, _) if !invitations.is_empty() => tell!(
+            "its card can still join by the invitations {invitations}. If it is lost or stolen, run\n  solder member remove {id:x} --stolen"
+        ),
+        (false, _) => {}
+    }
+}
+
+async fn list(wants_positions: bool, session: &Session) -> Result<(), Failure> {
+    let members = session.members().await?;
+    // etcd does not have this call. If it fails, list the members without their roles.
+    let known = if session.as_etcdctl {
+        ClusterRolesResponse::default()
+    } else {
+        session.client.cluster_roles().await.unwrap_or_default()
+    };
+    // Scripts expect WHY to be the last column, so by default they get no position columns after it.
+    let is_for_script =
+        session.style.format == Format::Simple && !std::io::IsTerminal::is_terminal(&std::io::stdout());
+    let positions = match wants_positions || !known.roles.is_empty() && !is_for_script {
+        true => session.client.call(&ClusterPositionsRequest {}).await.unwrap_or_default().positions,
+        false => Vec::new(),
+    };
+    if wants_positions && positions.is_empty() && members.members.len() > 1 {
+        tell!(
+            "Warning: the positions are not known: there is no leader, or its build or that of the asked member is older"
+        );
+    }
+    session.print(&Answer::Members(&members, &known, &positions))
+}
+
+async fn add(arguments: Add, session: &Session) -> Result<(), Failure> {
+    let name = only_name(&arguments.name)?;
+    let peer_urls = split(&arguments.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
+    let given = peer_urls.join(",");
+    let request = MemberAddRequest { peer_urls, is_learner: arguments.learner };
+    let response = match session.client.member_add(&request).await {
+        Ok(response) => response,
+        Err(error) => return Err(refused(error, &request.peer_urls, session).await),
+    };
+    let id = response.member.as_ref().map_or(0, |member| member.id);
+    let (header, added, members) = (&response.header, response.member.as_ref(), &response.members);
+    session.print(&Answer::MemberChanged { id, done: "added to", added, header, members })?;
+    if session.style.format == Format::Simple {
+        // List the members again, because the names of the other members may have changed.
+        let listed = session.client.member_list(&MemberListRequest { linearizable: true }).await?;
+        // The prefix of the variables that the new board's server reads.
+        let prefix = if session.as_etcdctl { "ETCD" } else { "SOLDER" };
+        tell_environment(prefix, (name, id), &given, &listed.members);
+    }
+    Ok(())
+}
+
+fn only_name(names: &[String]) -> Result<&str, Failure> {
+    match names {
+        [] => Err(Failure::bad_arguments("member name not provided")),
+        [name] => Ok(name),
+        names => {
+            let urls = names.iter().filter(|name| name.to_lowercase().starts_with("http"));
+            let hint: String = urls.map(|url| format!(", did you mean --peer-urls={url}")).collect();
+            Err(Failure::bad_arguments(format_args!("too many arguments{hint}")))
+        }
+    }
+}
+
+/// Prints the settings with which to start the new board.
+fn tell_environment(prefix: &str, (name, id): (&str, u64), peer_urls: &str, members: &[Member]) {
+    let cluster: Vec<String> = members
+        .iter()
+        .flat_map(|member| {
+            let name = if member.id == id { name } else { &member.name };
+            member.peer_urls.iter().map(move |url| format!("{name}={url}"))
+        })
+        .collect();
+    let quote = |text: &str| go::quote(text.as_bytes());
+    let mut output = Output::new();
+    output.line("");
+    output.line(format_args!("{prefix}_NAME={}", quote(name)));
+    output.line(format_args!("{prefix}_INITIAL_CLUSTER={}", quote(&cluster.join(","))));
+    output.line(format_args!("{prefix}_INITIAL_ADVERTISE_PEER_URLS={}", quote(peer_urls)));
+    output.line(format_args!("{prefix}_INITIAL_CLUSTER_STATE=\"existing\""));
+}
+
+async fn update(arguments: Update, session: &Session) -> Result<(), Failure> {
+    let id = id_of(&arguments.member, session).await?;
+    let peer_urls = split(&arguments.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
+    let request = MemberUpdateRequest { id, peer_urls };
+    let response = match session.client.member_update(&request).await {
+        Ok(response) => response,
+        Err(error) => return Err(refused(error, &request.peer_urls, session).await),
+    };
+    let (header, members) = (&response.header, &response.members);
+    session.print(&Answer::MemberChanged { id, done: "updated in", added: None, header, members })
+}
+
+/// Converts a failed add or update. If another member already has one of the peer URLs, the message names that member.
+async fn refused(error: ClientError, peer_urls: &[String], session: &Session) -> Failure {
+    let text = error.to_string();
+    if session.as_etcdctl || text != Error::PeerUrlExists.to_string() {
+        return error.into();
+    }
+    let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
+    let is_taken = |member: &&Member| member.peer_urls.iter().any(|url| peer_urls.contains(url));
+    match list.members.iter().find(is_taken) {
+        Some(member) => Failure::error(format_args!(
+            "{text}: {} is at {}. If that board was wiped or replaced, remove it first: `solder member remove {:x}`",
+            called(member),
+            member.peer_urls.join(","),
+            member.id
+        )),
+        None => error.into(),
+    }
+}
+
+/// Resolves the member argument. In etcdctl mode, accepts only IDs and does not look them up.
+async fn id_of(members: &[String], session: &Session) -> Result<u64, Failure> {
+    const MISSING: &str = "member ID is not provided";
+    match (members, session.as_etcdctl) {
+        ([member], true) => go::parse_uint(member, 16).map_err(|error| {
+            Failure::bad_arguments(format_args!("bad member ID arg ({error}), expecting ID in Hex"))
+        }),
+        (_, true) => Err(Failure::bad_arguments(MISSING)),
+        (members, false) => member_id::find(member_id::only(members, MISSING)?, session).await,
+    }
+}
+
+/// Splits and validates a list of peer URLs. Errors have the wording of etcd's client, which also checks URLs locally.
+fn split(urls: &str, as_etcdctl: bool) -> Result<Vec<String>, Failure> {
+    if urls.is_empty() {
+        return Err(Failure::bad_arguments("member peer urls not provided"));
+    }
+    let urls: Vec<String> = if as_etcdctl {
+        urls.split(',').map(str::to_owned).collect()
+    } else {
+        input::words(urls).map(str::to_owned).collect()
+    };
+    let right = if as_etcdctl { "" } else { ": write for example http://192.168.1.20:2380" };
+    let wrong = |error| Failure::error(format_args!("{error}{right}"));
+    urls.iter().try_for_each(|url| peer_url::check(url)).map_err(wrong)?;
+    Ok(urls)
+}

@@ -1,0 +1,17 @@
+//! Commands that manage the cluster: members, users, backups and health.
+
+pub(crate) mod access;
+pub(crate) mod cluster;
+pub(crate) mod discovery;
+pub(crate) mod endpoint;
+pub(crate) mod invite;
+pub(crate) mod join;
+pub(crate) mod login;
+pub(crate) mod member;
+pub(crate) mod member_id;
+pub(crate) mod peer_url;
+pub(crate) mod restore;
+pub(crate) mod snapshot;
+pub(crate) mod status;
+pub(crate) mod targets;
+pub(crate) mod users;

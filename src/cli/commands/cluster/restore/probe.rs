@@ -1,0 +1,82 @@
+//! Queries the state of the cluster's boards before a recovery. It uses the peer protocol, which needs no quorum and no
+//! access token.
+
+use std::time::{Duration, SystemTime};
+
+use solder_base::{signal::join_all, types::MemberRow};
+use solder_node::{
+    member,
+    peer::{Asker, BoardTls, Greeting, ListedMember, MemberList, PeerUrl, Tls},
+};
+use solder_server::config::Settings;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) struct Prober {
+    asker: Asker,
+    own_urls: Vec<PeerUrl>,
+    /// Whether this board has the CA key. `None` if the cluster was set up with `--initial-cluster` and has no CA of
+    /// its own.
+    pub(super) has_ca_key: Option<bool>,
+}
+
+pub(super) struct Probe {
+    pub(super) own: Greeting,
+    pub(super) is_voter: bool,
+    pub(super) others: Vec<Board>,
+}
+
+pub(super) struct Board {
+    pub(super) name: String,
+    pub(super) is_voter: bool,
+    /// The board's peer greeting, or the reason why the probe failed.
+    pub(super) state: Result<Greeting, String>,
+}
+
+impl Prober {
+    pub(super) fn new(settings: &Settings) -> Result<Prober, String> {
+        let folder = member::tls_dir(&settings.data_dir);
+        let keys = BoardTls::open(&folder)?.filter(|keys| keys.has_certificate());
+        let (tls, mut own_urls) = match settings.reach.as_ref().filter(|_| keys.is_some()) {
+            Some(reach) => (Some(Tls::Board(folder)), reach.listen.clone()),
+            None => (
+                settings.peer_tls.clone().map(Tls::Files),
+                [parse(&settings.advertise_peer_urls), settings.listen_peer.clone()].concat(),
+            ),
+        };
+        own_urls
+            .iter_mut()
+            .filter(|url| url.is_everywhere())
+            .for_each(|url| url.host = "localhost".to_owned());
+        Ok(Prober {
+            asker: Asker::new(tls, SystemTime::now)?,
+            own_urls,
+            has_ca_key: keys.map(|keys| keys.has_ca_key()),
+        })
+    }
+
+    /// Fails if this board's own server does not respond.
+    pub(super) async fn probe(&self) -> Result<Probe, String> {
+        let (own, MemberList { members, .. }) = self.asker.probe(&self.own_urls, TIMEOUT).await?;
+        let is_voter = members.iter().any(|member| member.id == own.from && !member.is_learner);
+        let others = members.iter().filter(|member| member.id != own.from).map(|member| self.ask(member));
+        Ok(Probe { own, is_voter, others: join_all(others).await })
+    }
+
+    async fn ask(&self, member: &ListedMember) -> Board {
+        let row = MemberRow::decode(&member.row).unwrap_or_default();
+        let state = self.asker.probe(&parse(&row.peer_urls), TIMEOUT).await.and_then(|(greeting, _)| {
+            if greeting.from == member.id {
+                Ok(greeting)
+            } else {
+                Err("another board has its address".to_owned())
+            }
+        });
+        let name = if row.name.is_empty() { format!("member {}", member.id) } else { row.name };
+        Board { name, is_voter: !member.is_learner, state }
+    }
+}
+
+fn parse(urls: &[String]) -> Vec<PeerUrl> {
+    urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).collect()
+}

@@ -1,0 +1,201 @@
+//! `solder recover`: continues with this board alone, after the other boards are lost for good.
+//!
+//! ```text
+//!   probe the others --> confirm --> stop --> convert a copy --> swap it in --> start --> wait until it serves
+//! ```
+//!
+//! The original directory is never changed. It is the backup, and it is put back if a step fails.
+
+use std::{fs, io, path::Path};
+
+use async_io::block_on;
+use clap::Args;
+use solder_base::system::sync_directory;
+use solder_client::{client::ClientError, rpc::conditions::CLUSTER_REPLACED};
+use solder_node::member::{self, Predecessor};
+use solder_server::{config::Settings, run::member_options};
+
+use super::{
+    accesses::Choice,
+    owner_if_root,
+    probe::{Board, Probe, Prober},
+    serves, undo,
+};
+use crate::{
+    Failure, Output,
+    support::{
+        child, question,
+        unit::{
+            Restart, Unit,
+            aside::{self, Aside},
+            waiting::{self, Answer},
+        },
+    },
+};
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Confirm that the other boards are powered off. Fails if a reachable board has newer data.
+    #[arg(long, short)]
+    yes: bool,
+    /// The access tokens that stay valid: all, none, or their names [default: ask, or all in a script].
+    #[arg(long, value_name = "NAMES")]
+    accesses: Option<String>,
+}
+
+pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let unit = Unit::find().ok_or_else(|| {
+        Failure::error("Solder does not run as a service here. Stop the server, and start it once with --force-new-cluster")
+    })?;
+    let settings = unit.settings(None)?;
+    let owner = owner_if_root(&unit, &settings.data_dir, "recover")?;
+    let (client, prober) = (waiting::client(&settings)?, Prober::new(&settings)?);
+
+    if !unit.is_running {
+        tell!("Starting the solder service, which knows the other boards.");
+    }
+    let start = if unit.is_running { Restart::default() } else { unit.restart()? };
+    let unreachable = |why| ClientError::Unreachable(vec![("its peer port".to_owned(), why)]);
+    let ask = async || prober.probe().await.map(Answer::Done).map_err(unreachable);
+    let probe = waiting::until(&unit, &start, ask, |why| tell!("{why}"))?;
+    let conditions = block_on(client.conditions()).unwrap_or_default();
+    if let Some(replaced) = conditions.iter().find(|one| one.is(CLUSTER_REPLACED)) {
+        return Err(Failure::error(replaced));
+    }
+    check(&probe, arguments.yes)?;
+    describe(&probe);
+    if !arguments.yes {
+        match question::confirms("Are all other boards powered off, or lost for good?") {
+            // A board may have come back while the user was thinking.
+            Some(true) => check(&block_on(prober.probe())?, false)?,
+            Some(false) => return Err(Failure::error("nothing was changed")),
+            None => {
+                return Err(Failure::error(
+                    "nothing was changed. Power off the other boards, then confirm that with --yes",
+                ));
+            }
+        }
+    }
+
+    // A lost SSH connection or Ctrl-C must not leave the board without its service.
+    let _signals = child::stop_signals();
+    let mut backup = None;
+    let choice = Choice { given: arguments.accesses.clone() };
+    let recovered = convert(&unit, &settings, owner, &choice, &mut backup).and_then(|tokens| {
+        waiting::until(&unit, &unit.restart()?, async || serves(&client, true).await, |_| {})?;
+        Ok(tokens)
+    });
+    match recovered {
+        Ok(tokens) => {
+            Output::new().line("recovered: this board is now a cluster of its own, and accepts writes");
+            if let Some(old) = backup.and_then(Aside::keep) {
+                tell!("A backup of the old data directory is in {}.", old.display());
+            }
+            advise(&probe, &tokens, prober.has_ca_key, &settings.data_dir);
+            Ok(())
+        }
+        Err(failure) => Err(undo(&unit, backup, failure, "recovered")),
+    }
+}
+
+/// Refuses if recovery is not needed, or would discard data that is still within reach.
+fn check(Probe { own, is_voter, others }: &Probe, is_unattended: bool) -> Result<(), Failure> {
+    let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
+    let voters = usize::from(*is_voter) + others.iter().filter(|board| board.is_voter).count();
+    let voters_online = usize::from(*is_voter) + online().filter(|(board, _)| board.is_voter).count();
+    let why = if let Some((Board { name, .. }, _)) = online().find(|(_, state)| state.cluster != own.cluster)
+    {
+        format!(
+            "{name} has been recovered already. Run `solder invite` there, then `sudo solder join --fresh` here"
+        )
+    } else if own.is_led || voters_online > voters / 2 || online().any(|(_, state)| state.is_led) {
+        "the cluster still has a quorum, so there is nothing to recover. `solder status` shows what to do"
+            .to_owned()
+    } else if let Some((board, _)) =
+        online().find(|(_, state)| is_unattended && state.memory.last > own.memory.last)
+    {
+        format!("{} is running and has newer data. Run `sudo solder recover` there instead", board.name)
+    } else {
+        return Ok(());
+    };
+    Err(Failure::error(why))
+}
+
+fn describe(Probe { own, others, .. }: &Probe) {
+    tell!("This board has the cluster's log up to entry {}. The other boards:", own.memory.last.index);
+    for Board { name, state, .. } in others {
+        match state.as_ref().map(|state| state.memory.last) {
+            Ok(last) if last > own.memory.last => {
+                tell!("  {name}: running, with NEWER data (entry {}). Recover there to keep it", last.index)
+            }
+            Ok(_) => tell!("  {name}: running, with no newer data. It will have to join again"),
+            Err(why) => tell!("  {name}: unreachable ({why})"),
+        }
+    }
+    tell!("Writes that only the other boards have received will be lost, even if they were acknowledged.");
+    tell!(
+        "Pending device commands will be dropped. If the other boards are still running, the cluster will split in two."
+    );
+}
+
+/// Stops the service, and replaces its data directory with a converted copy. Returns the access tokens that stay valid.
+fn convert(
+    unit: &Unit,
+    settings: &Settings,
+    owner: (u32, u32),
+    choice: &Choice,
+    backup: &mut Option<Aside>,
+) -> Result<Vec<String>, Failure> {
+    unit.stop()?;
+    let dir = &settings.data_dir;
+    let known = Predecessor::of(dir).map_err(Failure::error)?.map(|old| old.inherited.accesses());
+    let tokens = choice.of(&known.unwrap_or_default(), true)?;
+    *backup = Some(aside::replace(dir, owner, |new| {
+        copy(dir, new)
+            .map_err(|error| Failure::error(format_args!("cannot copy {}: {error}", dir.display())))?;
+        let options = member::Options { data_dir: new.to_owned(), ..member_options(settings) };
+        member::recover(&options, &tokens).map_err(Failure::error)
+    })?);
+    Ok(tokens)
+}
+
+/// Copies a directory durably. Symbolic links are followed, so that the copy shares no file with the original.
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    if from.is_dir() {
+        fs::create_dir(to)?;
+        fs::set_permissions(to, fs::metadata(from)?.permissions())?;
+        fs::read_dir(from)?
+            .try_for_each(|entry| entry.and_then(|entry| copy(&entry.path(), &to.join(entry.file_name()))))?;
+        sync_directory(to)
+    } else {
+        fs::copy(from, to).and_then(|_| fs::File::open(to)?.sync_all())
+    }
+}
+
+fn advise(probe: &Probe, tokens: &[String], has_ca_key: Option<bool>, dir: &Path) {
+    if !tokens.is_empty() {
+        tell!("These access tokens are still valid: {}.", tokens.join(", "));
+        tell!(
+            "  A token that was revoked recently may be among them. Revoke it again with `solder access revoke NAME`."
+        );
+    }
+    if !tokens.is_empty() && has_ca_key == Some(false) {
+        tell!("This board did not have the CA key, so it has made a new CA:");
+        tell!(
+            "  Laptops with `solder login` keep working. If one reports a certificate error, give it a new token with `solder access new NAME`."
+        );
+        tell!(
+            "  Phones and browsers must accept the new certificate. One that has never opened this board needs a new token."
+        );
+        tell!(
+            "  curl and other programs need the new CA certificate, {}.",
+            member::tls_dir(dir).join("ca.crt").display()
+        );
+    }
+    let names: Vec<&str> = probe.others.iter().map(|board| &*board.name).collect();
+    let how = match has_ca_key {
+        Some(_) => "run `solder invite` here, then `sudo solder join --fresh` on that board",
+        None => "run `solder member add` here, then start that board with an empty data directory",
+    };
+    tell!("To add a board again ({}), {how}.", names.join(", "));
+}

@@ -1,0 +1,303 @@
+//! `snapshot save|status|restore`: saves a snapshot to a file, verifies it, or builds a data directory from it.
+
+pub(crate) mod ca_copy;
+
+use std::{
+    ffi::OsString,
+    fs::{self, File},
+    io::{self, BufWriter, IsTerminal as _, Write},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use clap::{Args, Subcommand};
+use ring::digest::{Context, SHA256};
+use solder_base::{
+    system::rename,
+    types::{Bytes, is_private},
+};
+use solder_client::rpc::SnapshotResponse;
+use solder_core::snapshot::{self, Content};
+use solder_node::member::{self, Inherited};
+use solder_server::{config, run::member_options};
+
+use crate::{
+    Answer, Failure, Output, Session, Status,
+    output::{go, print::Snapshot},
+};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Save all that the store holds to a file.
+    Save {
+        /// The file; one of that name is replaced, but not with --data-dir.
+        file: Option<PathBuf>,
+        /// Read this data directory directly; its server must be stopped.
+        #[arg(long, value_name = "DIR")]
+        data_dir: Option<PathBuf>,
+        /// Also save the cluster's CA and its key, in FILE.authority: from the data directory of a voter on
+        /// this machine, never over the network [default: --data-dir, or as for `solder serve`].
+        #[arg(long, value_name = "DIR", num_args = 0..=1, require_equals = true)]
+        with_authority: Option<Option<PathBuf>>,
+    },
+    /// Check a snapshot, and print a summary of it.
+    Status {
+        /// The file.
+        file: PathBuf,
+    },
+    /// Make a data directory of a snapshot, for a member of a new cluster.
+    Restore(Restore),
+}
+
+#[derive(Args)]
+pub(crate) struct Restore {
+    /// The file.
+    file: PathBuf,
+    /// The directory, which must not exist or be empty [default: NAME.solder].
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<String>,
+    /// The board's name [default: default].
+    #[arg(long)]
+    name: Option<String>,
+    /// Members of the new cluster, each of which is made of the same snapshot [default: the board alone].
+    #[arg(long, value_name = "NAME=URL,...")]
+    initial_cluster: Option<String>,
+    /// Keeps the new cluster apart from others whose boards have the same URLs [default: etcd-cluster].
+    #[arg(long, value_name = "TOKEN")]
+    initial_cluster_token: Option<String>,
+    /// Peer URLs at which other members will connect to the board [default: http://localhost:2380].
+    #[arg(long, value_name = "URLS")]
+    initial_advertise_peer_urls: Option<String>,
+    /// Profile of the board that it is for, as for `solder serve`.
+    #[arg(long)]
+    board: Option<String>,
+    /// Raise the revision by N, if clients have seen revisions that are newer than the snapshot.
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    bump_revision: u64,
+    /// Mark the history as compacted: clients that continue a watch are told to start it anew.
+    #[arg(long)]
+    mark_compacted: bool,
+    /// Take a snapshot whose checksum is missing or wrong.
+    #[arg(long)]
+    skip_hash_check: bool,
+    /// Keep the old cluster's CA, from FILE.authority: the certificates that it has signed and the URLs with its fingerprint stay
+    /// valid.
+    #[arg(long, conflicts_with = "initial_cluster")]
+    with_authority: bool,
+}
+
+pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
+    match command {
+        Command::Save { file: None, .. } => Err(Failure::bad_arguments("snapshot save expects one argument")),
+        Command::Save { file: Some(file), .. } if file.is_dir() => Err(Failure::bad_arguments(format_args!(
+            "{} is a directory: name a file in it, such as {}",
+            file.display(),
+            file.join("solder.snapshot").display()
+        ))),
+        Command::Save { file: Some(file), data_dir: None, with_authority } => {
+            let ca_copy = with_authority.map(|dir| ca_copy::held(dir.as_deref())).transpose()?;
+            save(&file, ca_copy.as_ref().map(|held| held.copy.proof()), session).await?;
+            ca_copy::keep(ca_copy.as_ref(), &file)
+        }
+        Command::Save { file: Some(file), data_dir: Some(data_dir), with_authority } => {
+            let dir = with_authority.map(|dir| dir.unwrap_or_else(|| data_dir.clone()));
+            let ca_copy = dir.map(|dir| ca_copy::held(Some(&dir))).transpose()?;
+            let content = if ca_copy.is_some() { Content::Whole } else { Content::Seen };
+            snapshot::save_offline(&data_dir, &file, content).map_err(Failure::error)?;
+            saved(&file);
+            ca_copy::keep(ca_copy.as_ref(), &file)
+        }
+        Command::Status { file } => {
+            let found = snapshot::verify(&file, false).map_err(Failure::error)?;
+            let answer = Snapshot {
+                hash: found.hash,
+                revision: found.revision.0,
+                keys: found.total_keys,
+                bytes: found.total_size,
+            };
+            session.print(&Answer::Snapshot(&answer))?;
+            ca_copy::tell(&file, found.cluster);
+            Ok(())
+        }
+        Command::Restore(arguments) => restore(arguments),
+    }
+}
+
+fn restore(arguments: Restore) -> Result<(), Failure> {
+    let flags = config::Flags::of([
+        ("data-dir", arguments.data_dir),
+        ("name", arguments.name),
+        ("initial-cluster", arguments.initial_cluster),
+        ("initial-cluster-token", arguments.initial_cluster_token),
+        ("initial-advertise-peer-urls", arguments.initial_advertise_peer_urls),
+        ("board", arguments.board),
+    ]);
+    // The settings that `serve` would use, including variables and a configuration file.
+    let options = member_options(&config::load(&flags).map_err(Failure::error)?);
+    let copy = arguments.with_authority.then(|| ca_copy::beside(&arguments.file)).transpose()?;
+    let how = member::Restoring {
+        ca: copy.as_ref(),
+        bump_revision: arguments.bump_revision,
+        mark_compacted: arguments.mark_compacted,
+        skip_hash_check: arguments.skip_hash_check,
+        ..member::Restoring::default()
+    };
+    let restored = member::restore(&arguments.file, &options, how).map_err(Failure::error)?;
+    let directory = options.data_dir.display();
+    Output::new().line(format_args!("{directory} holds the snapshot, at revision {}", restored.revision.0));
+    tell_what_is_valid_again(&arguments.file, copy.is_some());
+    if copy.is_none() && ca_copy::path(&arguments.file).exists() {
+        tell!(
+            "{} was not used, so the new cluster has a new CA: it accepts no boards and URLs of the old one. To keep the old \
+             CA, restore with --with-authority",
+            ca_copy::path(&arguments.file).display()
+        );
+    }
+    Ok(())
+}
+
+/// Downloads a snapshot. If `ca_copy` holds a proof of the CA key, the snapshot also includes the invitations.
+async fn save(file: &Path, ca_copy: Option<Bytes>, session: &Session) -> Result<(), Failure> {
+    if session.endpoints().len() > 1 && !session.has_login() {
+        return Err(Failure::bad_arguments(format_args!(
+            "snapshot must be requested to one selected node, not multiple [{}]",
+            session.endpoint_list()
+        )));
+    }
+    let mut download = Download::begin(file)?;
+    let mut stream = match ca_copy {
+        Some(proof) => session.client.snapshot_with_invitations(&proof).await?,
+        None => session.client.snapshot().await?,
+    };
+    while let Some(piece) = stream.next::<SnapshotResponse>().await? {
+        download.take(&piece)?;
+    }
+    download.finish(file)?;
+    saved(file);
+    Ok(())
+}
+
+fn saved(file: &Path) {
+    Output::new().line(format_args!("Snapshot saved at {}", file.display()));
+}
+
+const HASH_BYTES: usize = 32;
+
+/// A snapshot file being downloaded. It ends with a hash of all preceding bytes. Dropping this early removes the file.
+struct Download {
+    partial: PathBuf,
+    file: BufWriter<File>,
+    hash: Context,
+    /// The last received bytes, which may be the hash.
+    last: Vec<u8>,
+    progress: Progress,
+    done: bool,
+}
+
+impl Download {
+    fn begin(file: &Path) -> Result<Download, Failure> {
+        let mut name = OsString::from(file);
+        name.push(".part");
+        let partial = PathBuf::from(name);
+        let file = create(&partial).map_err(|error| {
+            let path = partial.display();
+            Failure::new(Status::Interrupted, format_args!("could not open {path} ({})", go::reason(&error)))
+        })?;
+        let progress = Progress { told: io::stderr().is_terminal().then(Instant::now), bytes: 0 };
+        Ok(Download {
+            partial,
+            file: BufWriter::new(file),
+            hash: Context::new(&SHA256),
+            last: Vec::new(),
+            progress,
+            done: false,
+        })
+    }
+
+    fn take(&mut self, piece: &SnapshotResponse) -> Result<(), Failure> {
+        self.last.extend_from_slice(&piece.blob);
+        let settled = self.last.len().saturating_sub(HASH_BYTES);
+        self.hash.update(&self.last[..settled]);
+        self.last.drain(..settled);
+        self.file.write_all(&piece.blob).map_err(|error| self.lost(&error))?;
+        self.progress.tell(piece.blob.len() as u64, piece.remaining_bytes);
+        Ok(())
+    }
+
+    fn finish(mut self, file: &Path) -> Result<(), Failure> {
+        if self.hash.clone().finish().as_ref() != &self.last[..] {
+            return Err(Failure::error(
+                "the snapshot is broken or cut off: its checksum does not match: try again",
+            ));
+        }
+        let kept = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
+        kept.and_then(|()| rename(&self.partial, file)).map_err(|error| self.lost(&error))?;
+        self.done = true;
+        Ok(())
+    }
+
+    fn lost(&self, error: &io::Error) -> Failure {
+        Failure::error(format_args!("cannot write {}: {}", self.partial.display(), go::reason(error)))
+    }
+}
+
+impl Drop for Download {
+    fn drop(&mut self) {
+        self.progress.end();
+        if !self.done {
+            // A partial snapshot is of no use.
+            let _ = fs::remove_file(&self.partial);
+        }
+    }
+}
+
+/// Only the owner may read the file: values may be secrets.
+fn create(path: &Path) -> io::Result<File> {
+    use std::os::unix::fs::OpenOptionsExt as _;
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+/// Shows the progress of a download if standard error is a terminal.
+struct Progress {
+    /// When the progress was last printed, or `None` if there is no terminal.
+    told: Option<Instant>,
+    bytes: u64,
+}
+
+const TELL_EVERY: Duration = Duration::from_millis(200);
+
+impl Progress {
+    fn tell(&mut self, bytes: u64, left: u64) {
+        self.bytes += bytes;
+        if self.told.is_some_and(|told| told.elapsed() >= TELL_EVERY) {
+            self.told = Some(Instant::now());
+            let (have, all) = (go::size(self.bytes), go::size(self.bytes.saturating_add(left)));
+            eprint!("\rsnapshot: {have} of {all} \x1b[K");
+        }
+    }
+
+    fn end(&self) {
+        if self.told.is_some() {
+            eprint!("\r\x1b[K");
+        }
+    }
+}
+
+/// Lists the credentials that the restore makes valid again, even if they were revoked after the backup. These are the
+/// users and, if `has_ca`, the access tokens and invitations.
+fn tell_what_is_valid_again(file: &Path, has_ca: bool) {
+    // The snapshot was just read, but this can still fail if it was restored with `--skip-hash-check`.
+    let Ok(looked) = snapshot::look(file, is_private) else { return };
+    let inherited = if has_ca { Inherited::of_snapshot(&looked) } else { Inherited::default() };
+    let kinds = [
+        ("accesses", inherited.accesses(), "solder access revoke NAME"),
+        ("invitations", inherited.invitations(), "solder invite --revoke ID"),
+        ("users", member::users_of(&looked.members), "solder user delete NAME"),
+    ];
+    let valid = kinds.into_iter().filter(|(_, names, _)| !names.is_empty());
+    let lines: Vec<String> =
+        valid.map(|(kind, names, how)| format!("  {kind}: {}   (`{how}`)", names.join(", "))).collect();
+    if !lines.is_empty() {
+        tell!("Valid again as in the backup, so end what was ended since:\n{}", lines.join("\n"));
+    }
+}

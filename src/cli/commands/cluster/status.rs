@@ -1,0 +1,138 @@
+//! `status`: shows the health of boards, devices and services. The server decides what is wrong, and this file only
+//! prints it.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use solder_client::{
+    client::ClientError,
+    rpc::{Condition, conditions},
+};
+use solder_server::api::summarize;
+
+use crate::{Failure, Format, Output, Session, Status, support::unit::server_down};
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Overview {
+    summary: String,
+    conditions: Vec<Condition>,
+    boards: Vec<Board>,
+    devices: Option<Vec<Value>>,
+    services: Option<Vec<Value>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Board {
+    name: String,
+    role: String,
+    state: String,
+    card: Option<String>,
+    written: Option<String>,
+}
+
+impl Board {
+    fn row(&self) -> [String; 4] {
+        let state = match &*self.state {
+            "good" => "good",
+            "warning" => "needs attention",
+            "away" => "offline",
+            _ => "no answer yet",
+        };
+        let card = self.card.clone().or_else(|| Some(format!("wrote {}", self.written.as_ref()?)));
+        [format!("  {}", self.name), self.role.clone(), state.to_owned(), card.unwrap_or_default()]
+    }
+}
+
+impl Overview {
+    fn count(&self, code: conditions::Code) -> usize {
+        self.conditions.iter().filter(|condition| condition.is(code)).count()
+    }
+
+    fn print(mut self, page: &str) {
+        let mut output = Output::new();
+        output.single_line(&self.summary);
+        self.boards.sort_by_key(|board| (!["away", "warning"].contains(&&*board.state), board.name.clone()));
+        output.columns(&self.boards.iter().map(Board::row).collect::<Vec<_>>());
+
+        let devices: Vec<&Value> =
+            self.devices.iter().flatten().filter(|item| !item["device"].is_null()).collect();
+        // The last reports of an offline board stay valid for another minute, so also check the board's state.
+        let is_offline = |item: &Value| {
+            self.boards.iter().any(|board| board.state == "away" && item["board"] == *board.name)
+        };
+        let offline =
+            devices.iter().filter(|item| is_offline(item) || item["device"]["health"] == "away").count();
+        let states = [
+            (self.count(conditions::DEVICE_FAILED), "failed"),
+            (self.count(conditions::DEVICE_THROTTLED), "throttled"),
+            (offline, "on offline boards"),
+        ];
+        totals(&mut output, devices.len(), "device", &states);
+        let services = self.services.as_ref().map_or(0, Vec::len);
+        totals(&mut output, services, "service", &[(self.count(conditions::SERVICE_DOWN), "down")]);
+
+        for Condition { code, severity, subject, details, fix, .. } in &self.conditions {
+            output.line("");
+            output.single_line(format_args!("{severity} [{code}] {subject}: {details}"));
+            if !fix.is_empty() {
+                output.single_line(format_args!("  fix: {fix}"));
+            }
+        }
+        output.line("");
+        output.single_line(page);
+    }
+}
+
+/// Prints `3 devices: 1 failed`.
+fn totals(output: &mut Output, count: usize, noun: &str, states: &[(usize, &str)]) {
+    let states: Vec<String> = states
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, state)| format!("{count} {state}"))
+        .collect();
+    let states = if states.is_empty() { "good".to_owned() } else { states.join(", ") };
+    if count > 0 {
+        output.line(format_args!("{count} {noun}{}: {states}", if count == 1 { "" } else { "s" }));
+    }
+}
+
+pub(crate) async fn run(session: &Session) -> Result<(), Failure> {
+    let is_json = session.style.format == Format::Json;
+    let failed = |error: ClientError| match &error {
+        ClientError::Refused { message, .. } if message.contains("answered 404") => Failure::error(
+            "this server is too old for this command: use `solder endpoint health` and `solder member list`",
+        ),
+        ClientError::Unreachable(tried) if is_json => {
+            Output::new().line(json!({ "conditions": [server_down(tried.iter().map(|(at, _)| &**at))] }));
+            error.into()
+        }
+        _ => error.into(),
+    };
+    let text = session.client.page_of_led("GET", "/page/overview", session.client.options().command_timeout);
+    let invalid = |error| Failure::error(format_args!("the server's response is invalid: {error}"));
+    let mut json = Value::Object(serde_json::from_str(&text.await.map_err(failed)?).map_err(invalid)?);
+    if json["conditions"].is_null() {
+        summarize(&mut json);
+    }
+    let overview = Overview::deserialize(&json).map_err(invalid)?;
+    let needs_attention = overview.conditions.iter().any(Condition::needs_attention);
+    if is_json {
+        Output::new().line(json)
+    } else {
+        overview.print(&page(session))
+    }
+    if needs_attention { Err(Failure::silent(Status::Error)) } else { Ok(()) }
+}
+
+/// Where a browser finds the web UI.
+fn page(session: &Session) -> String {
+    let phone = "`solder access new phone` opens it on a phone";
+    match session.endpoints() {
+        [endpoint, ..] if !endpoint.is_tls() => {
+            let place = endpoint.to_string();
+            format!("web UI: http://{} here; {phone}", place.trim_start_matches("http://"))
+        }
+        _ => format!("web UI: {phone}, or in another browser"),
+    }
+}

@@ -1,0 +1,221 @@
+//! Finds the endpoints for commands that query each endpoint separately. These come from `--endpoints` or, with
+//! `--cluster`, from the members' published client URLs.
+//!
+//! A published URL may lead to a different member. `http://localhost:2379` leads to the board that runs the command,
+//! and a shared host name leads to any board with that name. So the member ID in each response is compared with the
+//! expected ID, and no board is counted twice.
+
+use std::fmt::Display;
+
+use solder_base::input::Url;
+use solder_client::{
+    client::{Client, ClientError, Endpoint},
+    rpc::{Member, ResponseHeader},
+};
+use solder_node::member;
+
+use crate::{Failure, Session, support::unit::server_down};
+
+pub(crate) struct Target {
+    pub(crate) endpoint: Endpoint,
+    /// The member that published the endpoint. `None`: `--endpoints` named it.
+    member: Option<Member>,
+    /// The other members report it as unreachable.
+    is_down: bool,
+    /// Another member may respond at this endpoint, so an extra request checks the ID after an error. etcdctl does not
+    /// do this.
+    is_to_be_identified: bool,
+}
+
+/// Why a target gave no usable response.
+pub(crate) enum NoAnswer<E = ClientError> {
+    /// The member returned an error, or the request failed.
+    Failed(E),
+    /// The member's published URL does not lead to it from this machine. Holds the explanation.
+    NotAsked(String),
+    /// Like `NotAsked`, but the other members also report the member as unreachable.
+    Down(String),
+}
+
+pub(crate) async fn find(cluster: bool, session: &Session) -> Result<Vec<Target>, Failure> {
+    if !cluster {
+        let given = session.endpoints().iter().cloned();
+        return Ok(given.map(|endpoint| Target::new(endpoint, None)).collect());
+    }
+    let failed = |error: &dyn Display| {
+        Failure::error(format_args!("failed to fetch endpoints from etcd cluster member list: {error}"))
+    };
+    let list = session.members().await.map_err(|error| failed(&error))?;
+    let published =
+        list.members.iter().flat_map(|member| member.client_urls.iter().map(move |url| (member, url)));
+    let endpoints = published.clone().map(|(_, url)| url.parse().map_err(|error: String| failed(&error)));
+    let endpoints = session.reachable(endpoints.collect::<Result<_, Failure>>()?).await;
+    let members = published.clone().map(|(member, _)| Some(member.clone()));
+    let mut targets: Vec<Target> =
+        endpoints.into_iter().zip(members).map(|(endpoint, member)| Target::new(endpoint, member)).collect();
+    // A replacement board often has the address of the board that it replaced.
+    let urls: Vec<&String> = published.map(|(_, url)| url).collect();
+    let leads_elsewhere = |target: &Target| {
+        let url = target.endpoint.to_string();
+        target.is_loopback() || urls.iter().filter(|other| ***other == url).count() > 1
+    };
+    if !session.as_etcdctl && targets.iter().any(leads_elsewhere) {
+        let known = session.client.cluster_roles().await.unwrap_or_default();
+        for target in &mut targets {
+            let id = target.member.as_ref().map(|member| member.id);
+            target.is_down = known.unreached.iter().any(|unreached| Some(unreached.id) == id);
+            target.is_to_be_identified = leads_elsewhere(target);
+        }
+    }
+    Ok(targets)
+}
+
+impl Target {
+    fn new(endpoint: Endpoint, member: Option<Member>) -> Target {
+        Target { endpoint, member, is_down: false, is_to_be_identified: false }
+    }
+
+    /// Returns `answer` unless the endpoint turns out not to lead to the expected member.
+    pub(crate) async fn answer<T>(
+        &self,
+        client: &Client,
+        answer: Result<T, ClientError>,
+        header: impl Fn(&T) -> &Option<ResponseHeader>,
+    ) -> Result<T, NoAnswer> {
+        let is_unreachable = matches!(answer, Err(ClientError::Unreachable(_)));
+        let answered = match &answer {
+            Ok(answer) => header(answer).clone(),
+            // An error response has no member ID. A status response has one, even if the member is unhealthy.
+            Err(_) if self.is_to_be_identified && !is_unreachable => {
+                client.status().await.ok().and_then(|status| status.header)
+            }
+            Err(_) => None,
+        };
+        let answered = answered.map(|header| header.member_id);
+        match self.not_asked(answered, is_unreachable) {
+            Some(why) if self.is_down => Err(NoAnswer::Down(why)),
+            Some(why) => Err(NoAnswer::NotAsked(why)),
+            None => answer.map_err(NoAnswer::Failed),
+        }
+    }
+
+    fn not_asked(&self, answered: Option<u64>, is_unreachable: bool) -> Option<String> {
+        let member = self.member.as_ref()?;
+        let (name, url) = (called(member), &self.endpoint);
+        let is_another = answered.is_some_and(|id| id != member.id);
+        // The URL is a loopback address without a server, and the member runs on another machine.
+        let is_elsewhere =
+            || is_unreachable && !member.peer_urls.iter().any(|url| member::is_of_this_machine(url));
+        match self.is_loopback() {
+            true if self.is_down && (is_another || is_elsewhere()) => Some(format!(
+                "{name} is not reached by the other members: check that it runs and that its network is up. (It serves only \
+                 clients on the board itself, at {url})"
+            )),
+            true if is_another || is_elsewhere() => Some(format!(
+                "{name} was not asked: it serves only clients on the board itself, at {url}; `solder access new NAME` \
+                 there opens https for other machines"
+            )),
+            false if is_another && self.is_down => Some(format!(
+                "{name} is not reached by the other members, and {url}, where it was, leads to member {:x}: if that board took its place, \
+                 remove the old one: `solder member remove {:x}`",
+                answered.unwrap_or_default(),
+                member.id
+            )),
+            false if is_another => Some(format!(
+                "{name} was not asked: {url}, which it publishes, leads to member {:x}: start it with --advertise-client-urls and \
+                 an address that leads to it",
+                answered.unwrap_or_default()
+            )),
+            _ => None,
+        }
+    }
+
+    /// Prints why there is no response. `what` names the operation, for the "Failed to" message.
+    pub(crate) fn tell(&self, what: impl Display, why: &NoAnswer) {
+        match why {
+            NoAnswer::Failed(error) => tell!("Failed to {what} ({})", self.explain(error)),
+            NoAnswer::NotAsked(why) | NoAnswer::Down(why) => tell!("{why}"),
+        }
+    }
+
+    /// Why a call to this endpoint failed, with the name of the member that serves there.
+    pub(crate) fn explain(&self, error: &ClientError) -> String {
+        match (error, &self.member) {
+            (ClientError::Unreachable(tried), Some(member)) => {
+                let why: Vec<&str> = tried.iter().map(|(_, reason)| &**reason).collect();
+                let (name, url) = (called(member), &self.endpoint);
+                format!(
+                    "cannot connect to {name} at {url}: {}: does it run, and is its network up?",
+                    why.join(", ")
+                )
+            }
+            (ClientError::Unreachable(_), None) => {
+                format!("{error}: {}", server_down([&*self.endpoint.to_string()]))
+            }
+            (ClientError::DeadlineExceeded, _) => {
+                format!(
+                    "{error}: it accepts connections but does not answer: check whether its process is stopped or its disk is stuck"
+                )
+            }
+            _ => error.to_string(),
+        }
+    }
+
+    fn is_loopback(&self) -> bool {
+        Url::parse(&self.endpoint.to_string()).is_ok_and(|url| url.is_loopback())
+    }
+}
+
+/// A member's name, then its id.
+pub(crate) fn called(member: &Member) -> String {
+    match &*member.name {
+        "" => format!("member {:x}", member.id),
+        name => format!("{name} ({:x})", member.id),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn target(url: &str, peer_url: &str) -> Target {
+        let member =
+            Member { id: 0xb, name: "shed".into(), peer_urls: vec![peer_url.into()], ..Member::default() };
+        Target::new(url.parse().expect("an endpoint"), Some(member))
+    }
+
+    #[test]
+    fn an_answer_of_another_member_does_not_count() {
+        let away = "https://192.0.2.7:2380";
+        let only_itself = |why: Option<String>| {
+            why.is_some_and(|why| {
+                why.starts_with("shed (b) was not asked: it serves only clients on the board itself")
+            })
+        };
+        for url in ["http://localhost:2379", "http://127.0.0.1:2379", "http://[::1]:2379"] {
+            assert_eq!(target(url, away).not_asked(Some(0xb), false), None, "{url}: its own answer");
+            assert!(only_itself(target(url, away).not_asked(Some(0xa), false)), "{url}");
+            assert!(only_itself(target(url, away).not_asked(None, true)), "{url}: nothing listens there");
+            let here = target(url, "http://127.0.0.1:2380");
+            assert_eq!(here.not_asked(None, true), None, "{url}: that member is down");
+        }
+        let down = Target { is_down: true, ..target("http://localhost:2379", away) };
+        let why = down.not_asked(Some(0xa), false).expect("another answered");
+        assert!(why.starts_with("shed (b) is not reached by the other members"), "{why}");
+        let named = target("http://raspberrypi:2379", away);
+        assert_eq!((named.not_asked(Some(0xb), false), named.not_asked(None, true)), (None, None));
+        let why = named.not_asked(Some(0xa), false).expect("another answered");
+        assert!(why.contains("leads to member a: start it with --advertise-client-urls"), "{why}");
+        let replaced = Target { is_down: true, ..target("http://10.0.0.2:2379", away) };
+        let why = replaced.not_asked(Some(0xa), false).expect("another answered");
+        assert!(why.contains("leads to member a: if that board took its place, remove the old one"), "{why}");
+        let refused = ClientError::Unreachable(vec![(String::new(), "connection refused".into())]);
+        let why = replaced.explain(&refused);
+        assert!(
+            why.starts_with("cannot connect to shed (b) at http://10.0.0.2:2379: connection refused"),
+            "{why}"
+        );
+        let given = Target { member: None, ..named };
+        assert_eq!(given.not_asked(Some(0xa), false), None, "any member is right");
+    }
+}

@@ -1,0 +1,368 @@
+//! `auth`, `user` and `role`: manages etcd-style users and roles, with etcdctl's commands and messages.
+
+use std::fmt::Display;
+
+use clap::{Args, Subcommand};
+use solder_base::types::{AuthError, KeyRange};
+use solder_client::{
+    client::{Client, ClientError, Options},
+    rpc::{
+        AuthChangeResponse, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
+        AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
+        AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest,
+        AuthUserRevokeRoleRequest, Permission, PermissionType, UserAddOptions,
+    },
+};
+use solder_node::member::{CONSOLE, prove_console, withdraw_console};
+
+use crate::{
+    Answer, Failure, Output, Session, Status,
+    support::{failure::lacks_login, secret, unit},
+};
+
+#[derive(Subcommand)]
+pub(crate) enum Auth {
+    /// From now on, every client needs a user or an access, commands on the boards, too. The user root must have the role root.
+    Enable,
+    /// From now on, clients need no user. Users and roles stay.
+    Disable,
+    /// Tell whether clients need a user.
+    Status,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum User {
+    /// Add a user. The password is asked for.
+    Add {
+        /// The user's name. A password behind it, as in NAME:PASSWORD, stays in the history of the shell.
+        name: String,
+        /// The password, for scripts.
+        #[arg(long, value_name = "PASSWORD")]
+        new_user_password: Option<String>,
+        /// The user logs in by a client certificate that names it, and has no password.
+        #[arg(long, conflicts_with = "new_user_password")]
+        no_password: bool,
+        #[command(flatten)]
+        input: Input,
+    },
+    /// Delete a user, and end its logins.
+    Delete { name: String },
+    /// Show a user's roles.
+    Get {
+        name: String,
+        /// Show what these roles permit, too.
+        #[arg(long)]
+        detail: bool,
+    },
+    /// List the names of all users.
+    List,
+    /// Change a user's password. It is asked for.
+    Passwd {
+        name: String,
+        #[command(flatten)]
+        input: Input,
+    },
+    /// Give a user a role.
+    GrantRole { user: String, role: String },
+    /// Take a role from a user.
+    RevokeRole { user: String, role: String },
+}
+
+#[derive(Args)]
+pub(crate) struct Input {
+    /// 'false': read the password from standard input.
+    #[arg(long, value_name = "BOOL", default_value = "true", hide_default_value = true)]
+    #[arg(value_parser = crate::support::values::switch, action = clap::ArgAction::Set)]
+    interactive: bool,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Role {
+    /// Add a role, which permits nothing yet.
+    Add { name: String },
+    /// Delete a role, and take it from all users.
+    Delete { name: String },
+    /// Show what a role permits.
+    Get { name: String },
+    /// List the names of all roles.
+    List,
+    /// Permit reading or writing of a key, or of a range of keys.
+    GrantPermission {
+        role: String,
+        /// read, write or readwrite.
+        #[arg(value_name = "TYPE")]
+        kind: String,
+        #[command(flatten)]
+        keys: Keys,
+    },
+    /// Take a permission back. The keys must be exactly those that were granted.
+    RevokePermission {
+        role: String,
+        #[command(flatten)]
+        keys: Keys,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Keys {
+    key: String,
+    /// The end of the range, which is not part of it.
+    end: Option<String>,
+    /// All keys that begin with KEY.
+    #[arg(long, conflicts_with = "from_key")]
+    prefix: bool,
+    /// KEY and all keys after it.
+    #[arg(long)]
+    from_key: bool,
+}
+
+impl Keys {
+    fn range(&self) -> Result<KeyRange, Failure> {
+        let key = self.key.as_bytes();
+        let first = if key.is_empty() { b"\0" } else { key };
+        match (&self.end, self.prefix, self.from_key) {
+            (Some(_), true, _) => {
+                Err(Failure::bad_arguments("unexpected endkey argument with --prefix flag"))
+            }
+            (Some(_), _, true) => {
+                Err(Failure::bad_arguments("unexpected endkey argument with --from-key flag"))
+            }
+            (Some(end), ..) => Ok(KeyRange::new(key, end.as_bytes())),
+            (None, true, _) => Ok(KeyRange::prefix(key)),
+            (None, _, true) => Ok(KeyRange::new(first, b"\0")),
+            (None, ..) => Ok(KeyRange::single(key)),
+        }
+    }
+
+    /// Returns a warning if the key looks like a glob pattern or a directory. etcd supports neither.
+    fn doubt(&self) -> Option<String> {
+        let (key, begin) = (&self.key, self.key.trim_end_matches('*'));
+        match (self.end.is_some() || self.from_key, self.prefix) {
+            (true, _) => None,
+            _ if begin != key => Some(format!(
+                "{key:?} is no pattern: the star is a part of the key. For all keys that begin with {begin:?}, write: '{begin}' --prefix"
+            )),
+            (_, false) if key.ends_with('/') => Some(format!(
+                "this permits the key {key:?} alone. For all keys that begin with it, add --prefix"
+            )),
+            _ => None,
+        }
+    }
+}
+
+/// Advice for the etcd errors that do not say how to fix the problem.
+const ADVICE: [(AuthError, &str); 8] = [
+    (
+        AuthError::RootUserMissing,
+        "add it with `solder user add root`, then run `solder user grant-role root root`",
+    ),
+    (AuthError::RootRoleMissing, "run `solder user grant-role root root`"),
+    (AuthError::UserExists, "`solder user passwd NAME` changes its password"),
+    (AuthError::UserNotFound, "`solder user list` shows all users"),
+    (AuthError::RoleNotFound, "`solder role list` shows all roles, and `solder role add NAME` adds one"),
+    (AuthError::RoleNotGranted, "`solder user get NAME` shows the user's roles"),
+    (
+        AuthError::PermissionNotGranted,
+        "the keys must be exactly those that were granted, with --prefix if they had it; `solder role get NAME` shows them",
+    ),
+    (AuthError::InvalidChange, "the user root and its role are needed while authentication is enabled"),
+];
+
+pub(crate) fn advised(failure: Failure) -> Failure {
+    let line = failure.line.as_deref().unwrap_or_default();
+    match ADVICE.iter().find(|(error, _)| line.ends_with(&error.to_string())) {
+        Some((_, advice)) => failure.because(advice),
+        None => failure,
+    }
+}
+
+pub(crate) async fn auth(command: Auth, session: &Session) -> Result<(), Failure> {
+    let client = &session.client;
+    match command {
+        Auth::Enable => {
+            client.auth_enable().await?;
+            Output::new().line("Authentication Enabled");
+            if session.as_etcdctl {
+                return Ok(());
+            }
+            tell!(
+                "every client needs a credential now, scripts on the boards, too: --user NAME:PASSWORD, SOLDER_USER, or an access made by \
+                 `solder --user root access new NAME`. Invitations made before have ended"
+            );
+        }
+        Auth::Disable => {
+            client.auth_disable().await?;
+            Output::new().line("Authentication Disabled");
+        }
+        Auth::Status => return session.print(&Answer::AuthStatus(&client.auth_status().await?)),
+    }
+    Ok(())
+}
+
+/// Changes a password without a login, which root on a board may do (see `member::console`). Returns `None` if this
+/// user cannot write to the server's data directory.
+async fn by_console(
+    request: &AuthUserChangePasswordRequest,
+    client: &Client,
+) -> Option<Result<AuthChangeResponse, ClientError>> {
+    let data_dir = unit::settings::data_dir().ok()?;
+    let authorization = Some(format!("{CONSOLE} {}", prove_console(&data_dir).ok()?));
+    let client = Client::new(Options { authorization, ..client.options().clone() });
+    let response = client.user_change_password(request).await;
+    withdraw_console(&data_dir);
+    Some(response)
+}
+
+pub(crate) async fn user(command: User, session: &Session) -> Result<(), Failure> {
+    let client = &session.client;
+    match command {
+        User::Add { name, new_user_password, no_password, input } => {
+            let (name, password) = match name.split_once(':') {
+                Some((name, password)) if new_user_password.is_none() && !no_password => {
+                    (name.to_owned(), Some(password.to_owned()))
+                }
+                _ => (name, new_user_password),
+            };
+            if name.is_empty() {
+                return Err(Failure::bad_arguments("empty user name is not allowed"));
+            }
+            let password = match password {
+                _ if no_password => String::new(),
+                Some(password) => secret::not_empty(password)?,
+                None => secret::new_password(&name, input.interactive)?,
+            };
+            let options = Some(UserAddOptions { no_password });
+            let request = AuthUserAddRequest { name: name.clone(), password, options };
+            changed(session, &client.user_add(&request).await?, format_args!("User {name} created"))?;
+            if let Some((begin, _)) = name.split_once(':').filter(|_| !no_password && !session.as_etcdctl) {
+                tell!(
+                    "Warning: the user is called {name:?}, but --user and `curl -u` take what is before the first colon, {begin:?}, as \
+                     the name: a name without a colon is better"
+                );
+            }
+            Ok(())
+        }
+        User::Delete { name } => {
+            let response = client.user_delete(&AuthUserDeleteRequest { name: name.clone() }).await?;
+            changed(session, &response, format_args!("User {name} deleted"))
+        }
+        User::Get { name, detail } => {
+            let response = client.user_get(&AuthUserGetRequest { name: name.clone() }).await?;
+            if !detail {
+                return session.print(&Answer::User(&name, &response));
+            }
+            Output::new().line(format_args!("User: {name}"));
+            for role in response.roles {
+                Output::new().line("");
+                show_role(session, role).await?;
+            }
+            Ok(())
+        }
+        User::List => session.print(&Answer::Users(&client.users().await?)),
+        User::Passwd { name, input } => {
+            let password = secret::new_password(&name, input.interactive)?;
+            let request = AuthUserChangePasswordRequest { name, password };
+            let response = match client.user_change_password(&request).await {
+                Err(error)
+                    if !session.as_etcdctl
+                        && lacks_login(&error)
+                        && client.options().authorization.is_none() =>
+                {
+                    by_console(&request, client).await.ok_or(error)??
+                }
+                response => response?,
+            };
+            changed(session, &response, "Password updated")
+        }
+        User::GrantRole { user, role } => {
+            let line = format!("Role {role} is granted to user {user}");
+            changed(session, &client.user_grant_role(&AuthUserGrantRoleRequest { user, role }).await?, line)
+        }
+        User::RevokeRole { user, role } => {
+            let line = format!("Role {role} is revoked from user {user}");
+            let request = AuthUserRevokeRoleRequest { name: user, role };
+            changed(session, &client.user_revoke_role(&request).await?, line)
+        }
+    }
+}
+
+pub(crate) async fn role(command: Role, session: &Session) -> Result<(), Failure> {
+    let client = &session.client;
+    match command {
+        Role::Add { name } => {
+            let response = client.role_add(&AuthRoleAddRequest { name: name.clone() }).await?;
+            changed(session, &response, format_args!("Role {name} created"))
+        }
+        Role::Delete { name } => {
+            let response = client.role_delete(&AuthRoleDeleteRequest { role: name.clone() }).await?;
+            changed(session, &response, format_args!("Role {name} deleted"))
+        }
+        Role::Get { name } => show_role(session, name).await,
+        Role::List => session.print(&Answer::Roles(&client.roles().await?)),
+        Role::GrantPermission { role, kind, keys } => {
+            let perm_type = match kind.to_ascii_lowercase().as_str() {
+                "read" => PermissionType::Read,
+                "write" => PermissionType::Write,
+                "readwrite" => PermissionType::ReadWrite,
+                _ if session.as_etcdctl => {
+                    return Err(Failure::bad_arguments(format_args!("invalid permission type: {kind}")));
+                }
+                _ => {
+                    return Err(Failure::bad_arguments(format_args!(
+                        "invalid permission type: {kind}: write read, write or readwrite, and behind it the key"
+                    )));
+                }
+            };
+            let range = keys.range()?;
+            if !session.as_etcdctl && (range.key.is_empty() || range.is_empty()) {
+                let refused = AuthError::InvalidChange;
+                return Err(Failure::error(format_args!(
+                    "{refused}: this range has no keys: END must sort behind KEY. For all keys, write: '' --prefix"
+                )));
+            }
+            let KeyRange { key, range_end } = range;
+            let line = format!("Role {role} updated");
+            let perm = Some(Permission { perm_type, key, range_end });
+            let request = AuthRoleGrantPermissionRequest { name: role, perm };
+            changed(session, &client.role_grant_permission(&request).await?, line)?;
+            if let Some(doubt) = keys.doubt().filter(|_| !session.as_etcdctl) {
+                tell!("Warning: {doubt}");
+            }
+            Ok(())
+        }
+        Role::RevokePermission { role, keys } => {
+            let KeyRange { key, range_end } = keys.range()?;
+            let (end, first) = (String::from_utf8_lossy(&range_end).into_owned(), &keys.key);
+            let line = match end.as_str() {
+                "" => format!("Permission of key {first} is revoked from role {role}"),
+                "\0" => format!("Permission of range [{first}, <open ended> is revoked from role {role}"),
+                end => format!("Permission of range [{first}, {end}) is revoked from role {role}"),
+            };
+            let request = AuthRoleRevokePermissionRequest { role, key, range_end };
+            changed(session, &client.role_revoke_permission(&request).await?, line)
+        }
+    }
+}
+
+async fn show_role(session: &Session, name: String) -> Result<(), Failure> {
+    let response = session.client.role_get(&AuthRoleGetRequest { role: name.clone() }).await?;
+    session.print(&Answer::Role(&name, &response))
+}
+
+/// Prints the result of a change. The `simple` format prints `line`.
+fn changed(session: &Session, response: &AuthChangeResponse, line: impl Display) -> Result<(), Failure> {
+    session.print(&Answer::AuthChanged(&line.to_string(), response))
+}
+
+/// Returns `NAME:PASSWORD` for `--user`. If `user` is only a name, takes `password` or prompts for it.
+pub(crate) fn credential(user: &str, password: Option<&str>) -> Result<String, Failure> {
+    match (user.split_once(':'), password) {
+        (Some(_), None) => Ok(user.to_owned()),
+        (None, Some(password)) => Ok(format!("{user}:{password}")),
+        (None, None) => secret::ask("Password: ").map(|password| format!("{user}:{password}")),
+        (Some(_), Some(_)) => Err(Failure::new(
+            Status::BadArguments,
+            "the password is given twice: write --user NAME with --password",
+        )),
+    }
+}

@@ -1,0 +1,353 @@
+//! Edits and lists automations: `gpio wire`, `gpio schedule`, `gpio wires` and `gpio automations`.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+use solder_base::{input, types::KeyRange};
+use solder_client::rpc::{DeleteRangeRequest, TxnRequest};
+use solder_control::device::{
+    Automation, Days, DeviceName, Gate, Gesture, IfUnknown, Overview, Part, Progress, Rule, Threshold,
+    TimeOfDay, Trigger, Window, Wire,
+};
+use solder_edge::devices::device_name;
+
+use super::{Failure, Format, Output, Session, find, list::of_board, tell, unknown, values};
+use crate::commands::tools::store;
+
+const THRESHOLD: &str = "Thresholds";
+
+/// A number, and the unit that was typed after it.
+#[derive(Clone)]
+struct Limit(f64, String);
+
+impl Limit {
+    fn parse(given: &str) -> Result<Limit, String> {
+        let text = input::bare(given);
+        let (number, unit) =
+            text.split_at(text.rfind(|char: char| char.is_ascii_digit()).map_or(text.len(), |at| at + 1));
+        Ok(Limit(Threshold::parse_limit(number)?, unit.trim().to_owned()))
+    }
+}
+
+#[derive(Args)]
+pub(crate) struct WireArguments {
+    /// BOARD/NAME of the input or sensor.
+    input: String,
+    /// BOARD/NAME of the output.
+    output: String,
+    /// Toggle the output with each press. By default, the output is on while the input is on.
+    #[arg(long, conflicts_with = "hold")]
+    toggle: bool,
+    /// Toggle on press, short-press, long-press, double-press, or change (for a rocker switch).
+    #[arg(long, value_name = "EVENT", requires = "toggle", conflicts_with = "invert", value_parser = Gesture::parse)]
+    on: Option<Gesture>,
+    /// Switch the output on with a press, and off this long after its end.
+    #[arg(long, value_name = "DURATION", value_parser = values::some_time)]
+    hold: Option<Duration>,
+    /// Treat the input as pressed while it is off.
+    #[arg(long)]
+    invert: bool,
+    /// Ignore the input for this time after each change.
+    #[arg(long, value_name = "DURATION", value_parser = values::time)]
+    debounce: Option<Duration>,
+    /// Set the output to off or on, or hold its level, while the input has failed or its board is offline.
+    #[arg(long, value_name = "off|on|hold", conflicts_with = "toggle", value_parser = IfUnknown::parse)]
+    if_unknown: Option<IfUnknown>,
+    #[command(flatten)]
+    change: Change,
+    /// Switch the output on when the sensor falls below this value.
+    #[arg(long, value_name = "NUMBER", group = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Limit::parse)]
+    #[arg(conflicts_with_all = ["toggle", "hold", "invert", "debounce"])]
+    below: Option<Limit>,
+    /// Switch the output on when the sensor rises above this value.
+    #[arg(long, value_name = "NUMBER", group = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Limit::parse)]
+    #[arg(conflicts_with_all = ["toggle", "hold", "invert", "debounce"])]
+    above: Option<Limit>,
+    /// Switch the output off again when the sensor reaches this value.
+    #[arg(long, value_name = "NUMBER", requires = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Limit::parse)]
+    until: Option<Limit>,
+    /// Keep the output on for at least this time.
+    #[arg(long, value_name = "DURATION", requires = "limit", help_heading = THRESHOLD, value_parser = values::time)]
+    min_on: Option<Duration>,
+    /// Keep the output off for at least this time.
+    #[arg(long, value_name = "DURATION", requires = "limit", help_heading = THRESHOLD, value_parser = values::time)]
+    min_off: Option<Duration>,
+    /// Keep the output off unless a device has this state, for example 'attic/window off'.
+    #[arg(long = "while", value_name = "CONDITION", requires = "limit", help_heading = THRESHOLD, value_parser = Gate::parse)]
+    gate: Option<Gate>,
+}
+
+#[derive(Args)]
+pub(crate) struct ScheduleArguments {
+    /// BOARD/NAME of the output.
+    output: String,
+    /// Start of the window, for example 18:00, sunrise or sunset-30m.
+    #[arg(long, value_name = "TIME", requires = "to", conflicts_with_all = ["pause", "resume"], value_parser = TimeOfDay::parse)]
+    #[arg(required_unless_present = "change")]
+    from: Option<TimeOfDay>,
+    /// End of the window. It may be on the next day.
+    #[arg(long, value_name = "TIME", requires = "from", value_parser = TimeOfDay::parse)]
+    to: Option<TimeOfDay>,
+    /// Days on which the window starts, for example mon-fri or sat,sun [default: daily].
+    #[arg(long, requires = "from", value_parser = Days::parse)]
+    days: Option<Days>,
+    /// Keep the output off in all windows unless a device has this state, for example 'garden/rain off'.
+    #[arg(long = "while", value_name = "CONDITION", requires = "from", value_parser = Gate::parse)]
+    gate: Option<Gate>,
+    /// Replace the whole schedule, instead of adding a window.
+    #[arg(long, requires = "from", conflicts_with = "change")]
+    replace: bool,
+    #[command(flatten)]
+    change: Change,
+}
+
+#[derive(Args)]
+#[group(id = "change", multiple = false)]
+struct Change {
+    /// Stop the automation, but keep its settings.
+    #[arg(long)]
+    pause: bool,
+    /// Start a paused automation again.
+    #[arg(long)]
+    resume: bool,
+    /// Remove the automation.
+    #[arg(long)]
+    remove: bool,
+}
+
+/// Prints the automations. Unless `is_all`, omits schedules and the `NOW` column, as `gpio wires` does.
+pub(super) fn print(
+    overview: &Overview,
+    board: Option<&str>,
+    is_all: bool,
+    session: &Session,
+) -> Result<(), Failure> {
+    let (overview, mut rows, mut items) = (of_board(overview, board), Vec::new(), Vec::new());
+    for (output, state) in &overview.devices {
+        let schedule = state.schedule.iter().filter(|_| is_all).map(|does| (Part::Schedule.source(), does));
+        for (input, does) in state.wires.iter().map(|(input, does)| (input.clone(), does)).chain(schedule) {
+            let progress = state.progress.get(&input).filter(|_| is_all);
+            let mut item = json!({ "input": input, "output": output, "does": does });
+            progress.inspect(|progress| item["now"] = json!(progress));
+            items.push(item);
+            let now = progress.map_or_else(|| state.reason.clone(), describe);
+            rows.push([input, output.clone(), does.clone(), if is_all { now } else { String::new() }]);
+        }
+    }
+    let mut output = Output::new();
+    if session.style.format == Format::Json {
+        output.line(Value::from(items));
+        return Ok(());
+    }
+    rows.insert(0, ["INPUT", "OUTPUT", "DOES", if is_all { "NOW" } else { "" }].map(str::to_owned));
+    output.columns(&rows);
+    overview.notes.iter().for_each(|note| output.single_line(format_args!("Note: {note}")));
+    Ok(())
+}
+
+fn describe(Progress { wants, until, note }: &Progress) -> String {
+    match () {
+        () if !note.is_empty() => format!("wants {wants}: {note}"),
+        () if until.is_empty() => wants.clone(),
+        () => format!("{wants} until {until}"),
+    }
+}
+
+impl WireArguments {
+    fn rule(&self) -> Result<Rule, String> {
+        let if_unknown = self.if_unknown;
+        let Some(Limit(start, _)) = self.below.clone().or(self.above.clone()) else {
+            let trigger =
+                self.hold.map_or(if self.toggle { Trigger::Toggle } else { Trigger::Follow }, Trigger::Hold);
+            let (gesture, debounce) = (self.on.unwrap_or_default(), self.debounce.unwrap_or_default());
+            return Ok(Rule::Wire(Wire { trigger, gesture, inverts: self.invert, debounce, if_unknown }));
+        };
+        let as_flags =
+            |error: String| error.replace("example ", "example --").replace(" until ", " --until ");
+        Ok(Rule::Threshold(Threshold {
+            min_on: self.min_on.unwrap_or_default(),
+            min_off: self.min_off.unwrap_or_default(),
+            if_unknown: if_unknown.unwrap_or(IfUnknown::Off),
+            ..Threshold::new(self.below.is_some(), start, self.until.as_ref().map(|until| until.0))
+                .map_err(as_flags)?
+        }))
+    }
+}
+
+pub(super) async fn wire(
+    arguments: WireArguments,
+    overview: &Overview,
+    session: &Session,
+) -> Result<(), Failure> {
+    let rule = arguments.rule().map_err(Failure::bad_arguments)?;
+    let Change { pause, resume, remove } = arguments.change;
+    if (pause || resume) && rule != Rule::Wire(Wire::default()) {
+        return Err(Failure::bad_arguments(
+            "--pause and --resume change nothing else: leave out the other flags",
+        ));
+    }
+    let part = match &*arguments.input {
+        // `gpio automations` and `access revoke` list a schedule as an input called "schedule".
+        "schedule" if pause || resume || remove => Part::Schedule,
+        input => Part::Wire(find_device(input, remove, overview)?),
+    };
+    let unit = overview.devices.get(&part.source()).map_or("", |sensor| &sensor.unit);
+    let plain = |unit: &str| unit.replace('°', "").to_lowercase();
+    let differs = |typed: &str| !plain(typed).is_empty() && !unit.is_empty() && plain(typed) != plain(unit);
+    let limits = [&arguments.below, &arguments.above, &arguments.until];
+    if let Some(Limit(_, typed)) = limits.into_iter().flatten().find(|limit| differs(&limit.1)) {
+        return Err(Failure::bad_arguments(format!(
+            "{} measures in {unit}, not in {typed}: convert the values",
+            part.source()
+        )));
+    }
+    let key = Key::read(&arguments.output, part, remove, overview, session).await?;
+    let automation = match () {
+        () if remove => None,
+        () if pause || resume => Some(Automation { is_paused: pause, ..key.automation()? }),
+        () => Some(Automation { rule, gate: arguments.gate, is_paused: false }),
+    };
+    key.write(automation, overview, session).await
+}
+
+pub(super) async fn schedule(
+    arguments: ScheduleArguments,
+    overview: &Overview,
+    session: &Session,
+) -> Result<(), Failure> {
+    let ScheduleArguments { output, from, to, days, gate, replace, change } = arguments;
+    let window = from.zip(to).map(|(from, to)| Window::new(from, to, days.unwrap_or(Days::ALL)));
+    let window = window.transpose().map_err(Failure::bad_arguments)?;
+    let key = Key::read(&output, Part::Schedule, change.remove, overview, session).await?;
+    let mut automation = match window {
+        None if change.remove => return key.write(None, overview, session).await,
+        None => Automation { is_paused: change.pause, ..key.automation()? },
+        Some(_) if replace || key.value.is_none() && !change.remove => {
+            Automation { rule: Rule::Schedule(Vec::new()), gate: None, is_paused: false }
+        }
+        Some(_) => key.automation()?,
+    };
+    automation.gate = gate.or(automation.gate);
+    if let (Rule::Schedule(windows), Some(window)) = (&mut automation.rule, window) {
+        let days_for = |other: &Window| days.unwrap_or(if change.remove { other.days } else { Days::ALL });
+        let is_same = |other: &Window| *other == Window { days: days_for(other), ..window };
+        match (windows.iter().position(is_same), change.remove) {
+            (None, false) => windows.push(window),
+            (None, true) => {
+                return Err(Failure::error(format_args!("{} has no window {window}", key.output)));
+            }
+            (Some(at), true) => _ = windows.remove(at),
+            (Some(_), false) => {}
+        }
+    }
+    let has_windows = automation.rule != Rule::Schedule(Vec::new());
+    key.write(has_windows.then_some(automation), overview, session).await
+}
+
+/// Resolves a device name. `may_be_gone` also accepts unknown devices, so that their automations can be removed.
+fn find_device(given: &str, may_be_gone: bool, overview: &Overview) -> Result<DeviceName, Failure> {
+    find(given, overview)
+        .or_else(|error| if may_be_gone { device_name(given) } else { Err(error) })
+        .map_err(unknown)
+}
+
+/// The key that stores one automation, with the value and mod revision that were read.
+struct Key {
+    output: DeviceName,
+    part: Part,
+    value: Option<String>,
+    revision: i64,
+}
+
+impl Key {
+    async fn read(
+        output: &str,
+        part: Part,
+        may_be_gone: bool,
+        overview: &Overview,
+        session: &Session,
+    ) -> Result<Key, Failure> {
+        tell(overview.notes.iter().map(String::as_str));
+        let output = find_device(output, may_be_gone, overview)?;
+        let found = session.range(KeyRange::single(output.key(&part)), "devices").await?.kvs.pop();
+        let value = found.as_ref().map(|found| String::from_utf8_lossy(&found.value).into_owned());
+        Ok(Key { output, part, value, revision: found.map_or(0, |found| found.mod_revision) })
+    }
+
+    fn missing(&self) -> Failure {
+        match self.part.input() {
+            Some(input) => Failure::error(format_args!("{input} is not wired to {}", self.output)),
+            None => Failure::error(format_args!("{} has no schedule", self.output)),
+        }
+    }
+
+    fn automation(&self) -> Result<Automation, Failure> {
+        let invalid =
+            |error| Failure::error(format_args!("the stored automation is not valid, so remove it: {error}"));
+        Automation::parse(&self.part, self.value.as_ref().ok_or_else(|| self.missing())?).map_err(invalid)
+    }
+
+    /// Writes or deletes the key, and prints the result.
+    async fn write(
+        &self,
+        automation: Option<Automation>,
+        overview: &Overview,
+        session: &Session,
+    ) -> Result<(), Failure> {
+        let (key, output) = (self.output.key(&self.part), &self.output);
+        let source = self.part.input().map_or("the schedule".to_owned(), DeviceName::to_string);
+        let Some(mut automation) = automation else {
+            let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+            if session.client.delete_range(&request).await?.deleted == 0 {
+                return Err(self.missing());
+            }
+            Output::new().line(format_args!("{source} no longer switches {output}"));
+            if let Ok(Automation { rule: Rule::Wire(wire), .. }) = self.automation()
+                && matches!(wire.trigger, Trigger::Follow | Trigger::Toggle)
+            {
+                tell!("{output} keeps its level. To switch it off, run `solder gpio set {output} off`.");
+            }
+            return Ok(());
+        };
+        if let Some(gate) = &mut automation.gate {
+            gate.device = find_device(&gate.device.to_string(), false, overview)?;
+        }
+        let text = automation.to_string();
+        Automation::parse(&self.part, &text).map_err(Failure::bad_arguments)?;
+        overview.check(output, &self.part, &automation).map_err(Failure::error)?;
+        let state = overview.devices.get(&output.to_string());
+        let is_momentary = state.is_some_and(|state| state.momentary);
+        let wire = if let Rule::Wire(wire) = automation.rule { Some(wire) } else { None };
+        if is_momentary && wire.is_some_and(|wire| wire.if_unknown.is_some()) {
+            return Err(Failure::error(format_args!(
+                "{output} is momentary, so only presses switch it. Leave out --if-unknown"
+            )));
+        }
+        let compare = vec![store::written_at(&key, self.revision)];
+        let request = TxnRequest { compare, success: vec![store::put(key, &*text, 0)], failure: Vec::new() };
+        if !session.client.txn(&request).await?.succeeded {
+            return Err(Failure::error(
+                "another client has just changed this automation. Check it, and try again",
+            ));
+        }
+        Output::new().line(format_args!("{source} switches {output}: {text}"));
+        let is_other_kind =
+            |other: &String| (Part::of_source(other) == Part::Schedule) != (self.part == Part::Schedule);
+        let has_both = wire.is_none() && state.is_some_and(|state| state.progress.keys().any(is_other_kind));
+        if has_both && !automation.is_paused {
+            tell!(
+                "{output} has a schedule and a threshold. The threshold takes over an hour after each change of the schedule."
+            );
+        }
+        if wire.is_some_and(|wire| wire.trigger == Trigger::Follow && wire.if_unknown.is_none())
+            && !is_momentary
+            && !automation.is_paused
+        {
+            tell!(
+                "If {source} fails or goes offline, {output} will hold its level. Add --if-unknown off to switch it off instead."
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,113 @@
+//! `run-device`: runs the program configured for a device, a service check or alerts. It is called by
+//! `solder-command@.service`, or by hand for debugging.
+
+use std::io::{self, BufRead as _, Read as _};
+
+use clap::Args;
+use rustix::{
+    event::{PollFd, PollFlags, poll},
+    fs::{FileType, fstat},
+    io::retry_on_intr,
+};
+use solder_edge::{
+    devices::{Kind, Source, level},
+    programs::{self, Program, alert, write_answer},
+    services::Check,
+};
+use solder_server::config::{self, Flags, Settings, Surroundings};
+
+use crate::{Failure, say};
+
+/// The longest request on standard input: a name and a level, or an alert.
+const REQUEST_BYTES_MAX: u64 = 64 << 10;
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// The name in the board's settings, for example blinds, service/web for the check of a service, or alert/send for a test alert. '-': name and level are a line on standard input.
+    device: String,
+    /// For an output: on, off, or a percentage.
+    level: Option<String>,
+    /// The board's settings; default: those of the service.
+    #[arg(long, value_name = "FILE")]
+    config_file: Option<String>,
+}
+
+/// Reads the settings as the systemd service does, also when the command is run by hand.
+pub(crate) fn service_settings<const N: usize>(
+    flags: [(&'static str, Option<String>); N],
+) -> Result<Settings, Failure> {
+    let mut surroundings = Surroundings::here().map_err(Failure::daemon)?;
+    let directory = surroundings.environment.entry("CONFIGURATION_DIRECTORY".to_owned());
+    directory.or_insert_with(|| "/etc/solder".to_owned());
+    config::resolve(&Flags::of(flags), &surroundings).map_err(Failure::daemon)
+}
+
+pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let settings = service_settings([("config-file", arguments.config_file.clone())])?;
+    if arguments.device != "-" {
+        return say(answer(&settings, &arguments.device, arguments.level.as_deref())?);
+    }
+    let mut request = String::new();
+    io::stdin()
+        .lock()
+        .take(REQUEST_BYTES_MAX)
+        .read_line(&mut request)
+        .map_err(|error| Failure::error(format_args!("standard input cannot be read: {error}")))?;
+    exit_with_server();
+    let (device, level) = request.trim().split_once(' ').unwrap_or((request.trim(), ""));
+    let answer = answer(&settings, device, Some(level).filter(|level| !level.is_empty()));
+    if let Err(error) = &answer {
+        tell!("{device}: {error}");
+    }
+    say(write_answer(&answer).trim_end())
+}
+
+/// Exits if the server closes the socket on standard input, for example because it has crashed. That kills the program.
+fn exit_with_server() {
+    if fstat(io::stdin()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Socket) {
+        std::thread::spawn(|| {
+            // Without requested events, only a hangup or an error ends the wait.
+            if retry_on_intr(|| poll(&mut [PollFd::new(&io::stdin(), PollFlags::empty())], None)).is_ok() {
+                std::process::exit(1);
+            }
+        });
+    }
+}
+
+/// The prefix that distinguishes a service from a device of the same name.
+const SERVICE: &str = "service/";
+
+fn answer(settings: &Settings, name: &str, given: Option<&str>) -> Result<String, String> {
+    if name == alert::NAME {
+        let program = settings.on_alert.as_ref().ok_or("the config of this board has no `on-alert`")?;
+        let test = serde_json::json!({
+            "code": "test", "severity": "warning", "subject": settings.name, "board": settings.name, "details": "this is a test alert",
+        });
+        return smol::block_on(alert::run(program, given.unwrap_or(&test.to_string())));
+    }
+    if let Some(name) = name.strip_prefix(SERVICE) {
+        let service = settings.services.services.get(name);
+        return match service.map(|service| &service.check) {
+            Some(Check::Program(program)) => smol::block_on(programs::run(program, None)),
+            _ => Err(format!("the settings of this board have no service {name:?} with a check-command")),
+        };
+    }
+    let devices = settings.devices.as_ref().map(|settings| &settings.devices);
+    let device = devices.and_then(|devices| devices.get(name));
+    let device = device.ok_or_else(|| format!("the settings of this board have no device {name:?}"))?;
+    let (program, level): (&Program, Option<String>) = match (&device.kind, given) {
+        (Kind::Command(program), Some(given)) => (program, Some(level(given)?.to_string())),
+        (Kind::Command(_), None) => {
+            return Err(format!("{name} is an output: write for example `{name} on`"));
+        }
+        (Kind::Sensor(sensor), given) => match (&sensor.source, given) {
+            (Source::Program(program), None) => (program, None),
+            (Source::Program(_), Some(_)) => return Err(format!("{name} is a sensor, which cannot be set")),
+            (Source::File(file), _) => {
+                return Err(format!("{name} is the file {}, no program", file.display()));
+            }
+        },
+        _ => return Err(format!("{name} is {}, no program", device.line)),
+    };
+    smol::block_on(programs::run(program, level.as_deref()))
+}

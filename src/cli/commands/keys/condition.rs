@@ -1,0 +1,108 @@
+//! Conditional writes: turns `--if-absent`, `--if-value`, `--if-rev` and `--if-locked` into a transaction.
+
+use std::ffi::OsString;
+
+use solder_base::types::Bytes;
+use solder_client::{
+    client::equal,
+    rpc::{
+        Compare,
+        CompareOperand::{CreateRevision, ModRevision, Value},
+        CompareTarget, KeyValue, RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
+    },
+};
+
+use super::lock;
+use crate::{Failure, Session, bytes, output::go};
+
+pub(crate) struct Condition {
+    pub(crate) absent: bool,
+    pub(crate) value: Option<OsString>,
+    pub(crate) revision: Option<i64>,
+    pub(crate) lock: Option<HeldLock>,
+}
+
+/// The lock that `solder lock` holds for this command.
+#[derive(Clone)]
+pub(crate) struct HeldLock {
+    key: Bytes,
+    /// The key's create revision.
+    revision: i64,
+}
+
+impl HeldLock {
+    /// Reads the lock from the environment variables that `solder lock` sets for its child command.
+    pub(crate) fn from_environment() -> Result<HeldLock, Failure> {
+        let key = std::env::var_os(lock::KEY).map(|key| bytes(&key));
+        let revision = std::env::var(lock::REVISION).ok().and_then(|text| text.parse().ok());
+        let held = key.zip(revision).map(|(key, revision)| HeldLock { key, revision });
+        held.ok_or_else(|| {
+            Failure::bad_arguments(format_args!(
+                "--if-locked is for commands that `solder lock` runs: {} and {} are not set",
+                lock::KEY,
+                lock::REVISION
+            ))
+        })
+    }
+
+    /// Whether the lock's key was deleted or recreated. `found` is the result of reading that key.
+    fn is_lost(&self, found: Option<&ResponseOp>) -> bool {
+        let Some(ResponseOp::Range(found)) = found else { return false };
+        found.kvs.first().is_none_or(|kv| kv.create_revision != self.revision)
+    }
+}
+
+impl Condition {
+    /// The comparisons; none if there is no condition.
+    pub(crate) fn compares(&self, key: &Bytes) -> Vec<Compare> {
+        let absent = self.absent.then(|| equal(key, CompareTarget::Create, CreateRevision(0)));
+        let value = self.value.as_ref().map(|value| equal(key, CompareTarget::Value, Value(bytes(value))));
+        let revision = self.revision.map(|rev| equal(key, CompareTarget::Mod, ModRevision(rev)));
+        let lock = self.lock.as_ref();
+        let lock = lock.map(|lock| equal(&lock.key, CompareTarget::Create, CreateRevision(lock.revision)));
+        absent.into_iter().chain(value).chain(revision).chain(lock).collect()
+    }
+}
+
+/// Runs `operation` if the condition holds. Otherwise returns an error that says why the condition failed.
+pub(crate) async fn txn(
+    condition: &Condition,
+    operation: RequestOp,
+    key: &Bytes,
+    session: &Session,
+) -> Result<TxnResponse, Failure> {
+    let get = |key: &Bytes| RequestOp::Range(RangeRequest { key: key.clone(), ..RangeRequest::default() });
+    let lock = condition.lock.as_ref();
+    let there = [Some(key), lock.map(|lock| &lock.key)].into_iter().flatten().map(get).collect();
+    let request = TxnRequest { compare: condition.compares(key), success: vec![operation], failure: there };
+    let response = session.client.txn(&request).await?;
+    match lock {
+        _ if response.succeeded => Ok(response),
+        Some(lock) if lock.is_lost(response.responses.get(1)) => Err(Failure::error(format_args!(
+            "nothing was changed: the lock {} is lost: others may have it now",
+            go::quote(&lock.key)
+        ))),
+        _ => Err(refused(key, &response)),
+    }
+}
+
+fn refused(key: &Bytes, response: &TxnResponse) -> Failure {
+    let found = match response.responses.first() {
+        Some(ResponseOp::Range(range)) => range.kvs.first(),
+        _ => None,
+    };
+    let key = go::quote(key);
+    Failure::error(match found {
+        None => format!("nothing was changed: there is no key {key}"),
+        Some(kv) => {
+            format!("nothing was changed: {key} has {} since revision {}", shown(kv), kv.mod_revision)
+        }
+    })
+}
+
+fn shown(kv: &KeyValue) -> String {
+    match kv.value.len() {
+        0..=100 => format!("the value {}", go::quote(&kv.value)),
+        bytes => format!("a value of {bytes} bytes"),
+    }
+}

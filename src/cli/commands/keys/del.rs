@@ -1,0 +1,93 @@
+//! `del KEY [RANGE_END]`: deletes keys. Adds `--if-value` and `--if-rev`, which etcdctl does not have.
+
+use std::{
+    ffi::OsString,
+    io::{self, IsTerminal as _},
+};
+
+use clap::Args;
+use solder_base::types::KeyRange;
+use solder_client::rpc::{DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RequestOp, ResponseOp};
+
+use super::{
+    condition::{self, Condition},
+    get::range,
+};
+use crate::{Answer, Failure, Session, support::question};
+
+/// The flags of etcdctl's `del`, which `txn` also accepts.
+#[derive(Args)]
+pub(crate) struct Basic {
+    /// The key, or the first one of a range.
+    key: Option<OsString>,
+    /// The range ends before this key.
+    range_end: Option<OsString>,
+    /// Delete the keys that begin with KEY.
+    #[arg(long)]
+    prefix: bool,
+    /// Delete the keys from KEY on.
+    #[arg(long)]
+    from_key: bool,
+    /// Confirm that the two arguments are a range, not two keys.
+    #[arg(long)]
+    range: bool,
+    /// Print the deleted keys and values.
+    #[arg(long)]
+    prev_kv: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    basic: Basic,
+    /// Only if the key has that value.
+    #[arg(long, value_name = "VALUE", conflicts_with_all = ["range_end", "prefix", "from_key"])]
+    if_value: Option<OsString>,
+    /// Only if the key was last changed at that revision.
+    #[arg(long, value_name = "REVISION", conflicts_with_all = ["range_end", "prefix", "from_key"])]
+    if_rev: Option<i64>,
+}
+
+pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
+    let condition =
+        Condition { absent: false, value: arguments.if_value, revision: arguments.if_rev, lock: None };
+    let request = arguments.basic.request()?;
+    if condition.compares(&request.key).is_empty() {
+        ask_about_all(&request, session).await?;
+        return session.print(&Answer::Delete(&session.client.delete_range(&request).await?));
+    }
+    let key = request.key.clone();
+    let response = condition::txn(&condition, RequestOp::DeleteRange(request), &key, session).await?;
+    let deleted = match response.responses.into_iter().next() {
+        Some(ResponseOp::DeleteRange(deleted)) => deleted,
+        _ => DeleteRangeResponse::default(),
+    };
+    session.print(&Answer::Delete(&DeleteRangeResponse { header: response.header, ..deleted }))
+}
+
+/// Asks for confirmation before deleting all keys, which `del "$PREFIX" --prefix` does if the variable is empty.
+/// Does not prompt unless standard input is a terminal.
+async fn ask_about_all(request: &DeleteRangeRequest, session: &Session) -> Result<(), Failure> {
+    let KeyRange { key, range_end } = KeyRange::all();
+    if (&request.key, &request.range_end) != (&key, &range_end) || !io::stdin().is_terminal() {
+        return Ok(());
+    }
+    let count = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
+    let count = session.client.range(&count).await?.count;
+    match question::confirms(&format!("This deletes all {count} keys of the store. Go on?")) {
+        Some(false) => Err(Failure::error("nothing was deleted")),
+        _ => Ok(()),
+    }
+}
+
+impl Basic {
+    pub(crate) fn request(self) -> Result<DeleteRangeRequest, Failure> {
+        let range = range("del", &self.key, &self.range_end, self.prefix, self.from_key)?;
+        if self.range_end.is_some() && !self.range {
+            tell!(
+                "Warning: all keys from the first up to the second are deleted; --range turns this warning off"
+            );
+        }
+        Ok(DeleteRangeRequest { key: range.key, range_end: range.range_end, prev_kv: self.prev_kv })
+    }
+}

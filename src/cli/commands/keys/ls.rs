@@ -1,0 +1,80 @@
+//! `ls [PREFIX]`: lists keys as a tree with `/` between the parts, as etcd's v2 tools did.
+
+use std::ffi::OsString;
+
+use clap::Args;
+use solder_base::types::{Bytes, KeyRange};
+use solder_client::rpc::RangeRequest;
+
+use crate::{Failure, Format, Output, Session, bytes, commands::tools::store};
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// The directory; without it, the top.
+    prefix: Option<OsString>,
+    /// List all keys below, not only the children.
+    #[arg(short, long)]
+    recursive: bool,
+}
+
+/// The number of keys that are requested at once.
+const PAGE: i64 = 500;
+
+pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
+    if session.style.format != Format::Simple {
+        return Err(session.style.format.unsupported());
+    }
+    let mut directory = arguments.prefix.as_ref().map(bytes).unwrap_or_default().to_vec();
+    if directory.last().is_some_and(|byte| *byte != b'/') {
+        directory.push(b'/');
+    }
+    let mut output = Output::new();
+    let mut range = KeyRange::prefix(&directory);
+    let mut revision = 0;
+    loop {
+        let request = RangeRequest { limit: PAGE, keys_only: true, ..store::at(range.clone(), revision) };
+        let page = session.client.range(&request).await?;
+        if revision == 0 {
+            revision = store::revision_of(&page.header);
+        }
+        let mut next: Option<Bytes> = None;
+        for kv in &page.kvs {
+            if next.as_ref().is_some_and(|next| kv.key < *next) {
+                continue;
+            }
+            let folder = subdirectory(&kv.key, directory.len()).filter(|_| !arguments.recursive);
+            output.bytes(&session.text(folder.unwrap_or(&kv.key[..])));
+            // A subdirectory is listed once, so skip its contents.
+            next = Some(match folder {
+                Some(folder) => KeyRange::prefix(folder).range_end,
+                None => KeyRange::key_after(&kv.key),
+            });
+        }
+        match next {
+            Some(next) if page.more => range.key = next,
+            _ => return Ok(()),
+        }
+    }
+}
+
+/// The part of a key up to the first `/` below the directory, if any. At the top, a leading `/` belongs to the name.
+fn subdirectory(key: &[u8], directory: usize) -> Option<&[u8]> {
+    let from = directory + usize::from(directory == 0 && key.first() == Some(&b'/'));
+    let slash = key[from..].iter().position(|byte| *byte == b'/')?;
+    Some(&key[..=from + slash])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subdirectories() {
+        assert_eq!(subdirectory(b"/a/b/c", 3), Some(&b"/a/b/"[..]));
+        assert_eq!(subdirectory(b"/a/b", 0), Some(&b"/a/"[..]));
+        assert_eq!(subdirectory(b"a/b", 0), Some(&b"a/"[..]));
+        assert_eq!(subdirectory(b"/a/b", 3), None);
+        assert_eq!(subdirectory(b"/a/", 3), None);
+        assert_eq!(subdirectory(b"/", 0), None);
+    }
+}

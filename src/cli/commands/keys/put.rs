@@ -1,0 +1,221 @@
+//! `put KEY VALUE`: writes a key. Adds `--ttl`, the `--if-*` conditions and `--in-order`, which etcdctl does not have.
+
+use std::{ffi::OsString, io::Read as _, time::Duration};
+
+use clap::Args;
+use solder_base::{
+    input,
+    types::{Bytes, limits::COMMAND_BYTES_MAX},
+};
+use solder_client::{
+    client::equal,
+    rpc::{
+        Compare, CompareOperand, CompareTarget, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
+        PutResponse, RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
+    },
+};
+
+use super::condition::{self, Condition, HeldLock};
+use crate::{Answer, Failure, Format, Session, bytes, output::go, support::values};
+
+/// The flags of etcdctl's `put`, which `txn` also accepts.
+#[derive(Args)]
+pub(crate) struct Basic {
+    /// The key.
+    key: Option<OsString>,
+    /// The value; if it is not given it is read from standard input.
+    value: Option<OsString>,
+    /// Attach the key to that lease (hexadecimal).
+    #[arg(long, default_value = "0", hide_default_value = true, value_name = "ID")]
+    lease: String,
+    /// Print the key and value that were there before.
+    #[arg(long)]
+    prev_kv: bool,
+    /// Keep the key's current value.
+    #[arg(long)]
+    ignore_value: bool,
+    /// Keep the key's current lease.
+    #[arg(long)]
+    ignore_lease: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    basic: Basic,
+    /// Delete the key after this time (it gets a lease of its own).
+    #[arg(long, value_name = "TIME", value_parser = values::some_time, conflicts_with_all = ["lease", "ignore_lease"])]
+    ttl: Option<Duration>,
+    /// Only if there is no such key.
+    #[arg(long, conflicts_with_all = ["if_value", "if_rev", "ignore_value", "ignore_lease"])]
+    if_absent: bool,
+    /// Only if the key has that value.
+    #[arg(long, value_name = "VALUE")]
+    if_value: Option<OsString>,
+    /// Only if the key was last changed at that revision.
+    #[arg(long, value_name = "REVISION")]
+    if_rev: Option<i64>,
+    /// Only if the lock is still held: for a command that 'solder lock' runs.
+    #[arg(long, conflicts_with = "in_order")]
+    if_locked: bool,
+    /// Create a new key below KEY that sorts after all keys created there before, and print it.
+    #[arg(long, conflicts_with_all = ["if_absent", "if_value", "if_rev", "ignore_value", "ignore_lease", "prev_kv"])]
+    in_order: bool,
+}
+
+pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
+    let condition = Condition {
+        absent: arguments.if_absent,
+        value: arguments.if_value,
+        revision: arguments.if_rev,
+        lock: arguments.if_locked.then(HeldLock::from_environment).transpose()?,
+    };
+    let mut request = arguments.basic.request(Some(&mut std::io::stdin()))?;
+    let lease = match arguments.ttl {
+        Some(ttl) => Some(grant(ttl, session).await?),
+        None => None,
+    };
+    request.lease = lease.unwrap_or(request.lease);
+    let bytes = request.value.len();
+    let done = if arguments.in_order {
+        in_order(request, session).await
+    } else {
+        put(request, condition, session).await
+    };
+    if let (Some(id), Err(_)) = (lease, &done) {
+        // The put failed, so revoke the unused lease.
+        let _ = session.client.lease_revoke(&LeaseRevokeRequest { id }).await;
+    }
+    done.map_err(|failure| too_large(failure, bytes))
+}
+
+/// Gives an oversized value a clear error. The server may close the connection before it reports the size limit.
+fn too_large(failure: Failure, bytes: usize) -> Failure {
+    let said = ["whether the request took effect", "received message larger than max"];
+    let is_it = failure.line.as_ref().is_some_and(|line| said.iter().any(|said| line.contains(said)));
+    if is_it && bytes > COMMAND_BYTES_MAX {
+        Failure::error(format_args!(
+            "the value has {}, and a request at most {}: keep it in a file, and put the file's place",
+            go::size(bytes as u64),
+            go::size(COMMAND_BYTES_MAX as u64)
+        ))
+    } else {
+        failure
+    }
+}
+
+impl Basic {
+    /// Without `input`, the value must be an argument.
+    pub(crate) fn request(self, input: Option<&mut dyn std::io::Read>) -> Result<PutRequest, Failure> {
+        let needs = "put command needs 1 argument and input from stdin or 2 arguments";
+        let Some(key) = self.key else { return Err(Failure::bad_arguments(needs)) };
+        if self.ignore_value && self.value.is_some() {
+            return Err(Failure::bad_arguments(
+                "put command needs only 1 argument when 'ignore-value' is set",
+            ));
+        }
+        let lease = go::parse_int(input::hexadecimal(&self.lease), 16).map_err(|error| {
+            Failure::bad_arguments(format_args!("bad lease ID ({error}), expecting ID in Hex"))
+        })?;
+        let value = match &self.value {
+            Some(value) => bytes(value),
+            None if self.ignore_value => Bytes::new(),
+            None => read_value(input.ok_or_else(|| Failure::bad_arguments(needs))?)?,
+        };
+        Ok(PutRequest {
+            key: bytes(&key),
+            value,
+            lease,
+            prev_kv: self.prev_kv,
+            ignore_value: self.ignore_value,
+            ignore_lease: self.ignore_lease,
+        })
+    }
+}
+
+/// Larger than the request limit of any server.
+const VALUE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+pub(crate) fn read_value(input: &mut dyn std::io::Read) -> Result<Bytes, Failure> {
+    let mut value = Vec::new();
+    let read = input.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value);
+    read.map_err(|error| Failure::error(format_args!("cannot read the value from standard input: {error}")))?;
+    if value.len() as u64 > VALUE_BYTES_MAX {
+        Err(Failure::error(format_args!("the value is larger than {VALUE_BYTES_MAX} bytes")))
+    } else {
+        Ok(value.into())
+    }
+}
+
+async fn put(request: PutRequest, condition: Condition, session: &Session) -> Result<(), Failure> {
+    if condition.compares(&request.key).is_empty() {
+        return session.print(&Answer::Put(&session.client.put(&request).await?));
+    }
+    let key = request.key.clone();
+    let response = condition::txn(&condition, RequestOp::Put(request), &key, session).await?;
+    let prev_kv = match response.responses.into_iter().next() {
+        Some(ResponseOp::Put(put)) => put.prev_kv,
+        _ => None,
+    };
+    session.print(&Answer::Put(&PutResponse { header: response.header, prev_kv }))
+}
+
+async fn grant(ttl: Duration, session: &Session) -> Result<i64, Failure> {
+    let request = LeaseGrantRequest { ttl: input::whole_seconds(ttl).max(1), id: 0 };
+    Ok(session.client.lease_grant(&request).await?.id)
+}
+
+/// The attempt limit for `--in-order`. Other clients may compete, and one client succeeds in each round.
+const TURNS: usize = 100;
+
+/// Creates a key named after the next revision, provided that no later key exists. So the keys sort by creation order.
+async fn in_order(request: PutRequest, session: &Session) -> Result<(), Failure> {
+    let mut directory = request.key.to_vec();
+    if directory.last().is_some_and(|byte| *byte != b'/') {
+        directory.push(b'/');
+    }
+    let now = RangeRequest { key: directory[..].into(), count_only: true, ..RangeRequest::default() };
+    let mut revision = session.client.range(&now).await?.header.map_or(0, |header| header.revision);
+    for _ in 0..TURNS {
+        let name = format!("{:020}", revision.saturating_add(1));
+        let key = Bytes::from([&directory[..], name.as_bytes()].concat());
+        let response = session.client.txn(&create_last(&directory, key.clone(), &request)).await?;
+        if response.succeeded {
+            return print_created(&key, response, session);
+        }
+        let seen = response.header.map_or(0, |header| header.revision);
+        revision = seen.max(revision.saturating_add(1));
+    }
+    Err(Failure::error(format_args!(
+        "other clients kept creating keys below {}: try again",
+        go::quote(&directory)
+    )))
+}
+
+/// Creates `key` unless it or a later one exists. Revisions have twenty digits, so they sort as numbers do.
+fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest {
+    let range_end = [directory, b"1"].concat().into();
+    let absent = equal(&key, CompareTarget::Create, CompareOperand::CreateRevision(0));
+    let none_behind = Compare { range_end, ..absent };
+    let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+    TxnRequest {
+        compare: vec![none_behind],
+        success: vec![RequestOp::Put(PutRequest { key, ..request.clone() }), RequestOp::Range(range)],
+        failure: Vec::new(),
+    }
+}
+
+/// `simple` prints the key; the other formats print what a `get` of it returns.
+fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> Result<(), Failure> {
+    if session.style.format == Format::Simple {
+        crate::output::Output::new().bytes(&session.text(key));
+        return Ok(());
+    }
+    match response.responses.into_iter().nth(1) {
+        Some(ResponseOp::Range(mut range)) => {
+            range.header = response.header;
+            session.print(&Answer::Get(&range))
+        }
+        _ => Err(Failure::error("the answer lacks what was created")),
+    }
+}

@@ -1,0 +1,202 @@
+//! `txn`: reads a transaction and runs it. The input has three parts, each ended by an empty line: the conditions, the
+//! operations to run if they all hold, and the operations to run otherwise.
+
+mod compare;
+mod operation;
+mod script;
+pub(crate) mod words;
+
+use std::{
+    fs::File,
+    io::{self, BufRead, BufReader},
+    os::fd::AsFd as _,
+    path::PathBuf,
+};
+
+use clap::Args;
+use solder_client::rpc::TxnRequest;
+
+use self::script::Script;
+use crate::{Answer, Failure, Output, Session, Status, output::go};
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Read it from that file rather than from standard input.
+    file: Option<PathBuf>,
+    /// Prompt for each part.
+    #[arg(short, long)]
+    interactive: bool,
+}
+
+pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
+    let input: Box<dyn BufRead> = match &arguments.file {
+        None => Box::new(io::stdin().lock()),
+        Some(file) => Box::new(BufReader::new(File::open(file).map_err(|error| {
+            Failure::new(
+                Status::InvalidInput,
+                format_args!("cannot read {}: {}", file.display(), go::reason(&error)),
+            )
+        })?)),
+    };
+    let is_file = arguments.file.is_some() || is_file(io::stdin());
+    let script = Script::new(input, arguments.interactive, is_file);
+    let request = read(script, &mut |prompt| {
+        if arguments.interactive {
+            Output::new().line(prompt);
+        }
+    })?;
+    let response = session.client.txn(&request).await?;
+    session.print(&Answer::Txn(&response))
+}
+
+/// Whether standard input is a regular file. Input from a pipe may be truncated.
+fn is_file(input: io::Stdin) -> bool {
+    let copy = input.as_fd().try_clone_to_owned().map(File::from);
+    copy.and_then(|file| file.metadata()).is_ok_and(|metadata| metadata.is_file())
+}
+
+/// Parses a transaction without contacting a server. The error explains why the text is invalid.
+pub fn parse(text: &[u8]) -> Result<TxnRequest, String> {
+    let script = Script::new(Box::new(text), false, false);
+    read(script, &mut |_| ()).map_err(|failure| failure.line.unwrap_or_default())
+}
+
+fn read(mut script: Script<'_>, prompt: &mut dyn FnMut(&str)) -> Result<TxnRequest, Failure> {
+    prompt("compares:");
+    let compare = script.part(compare::parse)?;
+    prompt("success requests (get, put, del):");
+    let success = script.part(operation::parse)?;
+    prompt("failure requests (get, put, del):");
+    let failure = script.part(operation::parse)?;
+    Ok(TxnRequest { compare, success, failure })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use solder_client::rpc::{Compare, CompareOperand, CompareResult, CompareTarget, PutRequest, RequestOp};
+
+    fn parsed(text: &str) -> Result<TxnRequest, (Status, String)> {
+        read(Script::new(Box::new(text.as_bytes()), false, false), &mut |_| ())
+            .map_err(|failure| (failure.status, failure.line.expect("a reason").replacen("Error: ", "", 1)))
+    }
+
+    #[test]
+    fn three_parts() {
+        let txn =
+            parsed("mod(\"k1\") > \"7\"\n\nput k1 \"over \\\"x\\\"\\n\" --prev-kv\n\n\n").expect("a txn");
+        let compare = Compare {
+            result: CompareResult::Greater,
+            target: CompareTarget::Mod,
+            key: b"k1".into(),
+            operand: CompareOperand::ModRevision(7),
+            ..Compare::default()
+        };
+        let put = PutRequest {
+            key: b"k1".into(),
+            value: b"over \"x\"\n".into(),
+            prev_kv: true,
+            ..PutRequest::default()
+        };
+        assert_eq!(
+            txn,
+            TxnRequest { compare: vec![compare], success: vec![RequestOp::Put(put)], failure: vec![] }
+        );
+    }
+
+    #[test]
+    fn parts_that_do_not_end() {
+        for text in ["", "\n", "\nput a b", "\nput a b\n"] {
+            let (status, line) = parsed(text).expect_err(text);
+            assert!(status == Status::InvalidInput && line.starts_with("EOF"), "{text:?}: {line}");
+        }
+        assert_eq!(parsed("\n\n\n"), Ok(TxnRequest::default()));
+        let whole = parsed("\nput a b\n\nget a\n\n").expect("a txn");
+        for text in ["\nput a b\n\nget a\n", "\nput a b\n\nget a"] {
+            assert_eq!(parsed(text).as_ref(), Ok(&whole), "{text:?}");
+        }
+        // Editors strip the empty lines at the end of a file.
+        let file =
+            |text: &'static str| read(Script::new(Box::new(text.as_bytes()), false, true), &mut |_| ()).ok();
+        assert_eq!(file("\nput a b"), parsed("\nput a b\n\n\n").ok());
+        assert_eq!(file("mod(\"k\") = \"1\""), None, "no operation at all");
+    }
+
+    #[test]
+    fn as_editors_save_them() {
+        let plain = "mod(\"k\") = \"1\"\n\nput k \"Küche 1\"\nput t 'a b'\n\n\n";
+        let whole = parse(plain.as_bytes()).expect("a txn");
+        let words =
+            plain.replace("mod", "MOD").replace("put", "Put").replace("\"k\"", "“k”").replace("\"1\"", "„1“");
+        let windows = format!("\u{feff}{}", words.replace('\n', "\r\n"));
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for saved in [
+            words.as_bytes(),
+            windows.as_bytes(),
+            &utf16,
+            plain
+                .replace(' ', "\u{a0}")
+                .replace("Küche\u{a0}1", "Küche 1")
+                .replace("a\u{a0}b", "a b")
+                .as_bytes(),
+        ] {
+            assert_eq!(parse(saved).as_ref(), Ok(&whole), "{}", String::from_utf8_lossy(saved));
+        }
+        assert!(
+            parse(b"\nput k K\xfcche\n\n\n")
+                .expect_err("cp1252")
+                .contains("line 2: what follows \"put k K\" is not UTF-8")
+        );
+    }
+
+    #[test]
+    fn values_of_several_lines() {
+        let put = |text: &str| {
+            let txn = parse(text.as_bytes()).expect(text);
+            txn.success
+                .into_iter()
+                .map(|operation| match operation {
+                    RequestOp::Put(put) => String::from_utf8(put.value.to_vec()).expect("text"),
+                    other => panic!("{other:?}"),
+                })
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            put("\nput k \"a\n\nb: “c”\" --prev-kv\nput l 'x\r\n\"y'\n\n\n"),
+            ["a\n\nb: “c”", "x\n\"y"]
+        );
+        assert_eq!(put("\nput k \"a\nb\" --lease \"1\"\nput l -5\n\n\n"), ["a\nb", "-5"]);
+        let refused = parse(b"\nput k 'a\nb' c\n\n\n").expect_err("three words");
+        assert!(refused.starts_with("Error: invalid txn request: put k 'a\\nb' c: write "), "{refused}");
+        // Like etcdctl, ignore a quote that is never closed.
+        assert_eq!(put("\nput k 'tis\nput l 'twas\n\n\n"), ["tis", "twas"]);
+    }
+
+    #[test]
+    fn what_etcdctl_refuses() {
+        let cases = [
+            ("foo", "malformed comparison: foo"),
+            ("foo(\"k\") = \"1\"", "malformed comparison: foo(\"k\") = \"1\" (unknown target foo)"),
+            ("mod(\"k\") = \"x\"", "invalid txn compare request: mod(\"k\") = \"x\""),
+            ("mod(k) = \"1\"", "malformed comparison: mod(k) = \"1\"; got mod(\"\")  \"\""),
+            ("mod(\"k\")=\"1\"", "malformed comparison: mod(\"k\")=\"1\"; got mod(\"k\")  \"\""),
+            ("mod(\"k\") = 1", "malformed comparison: mod(\"k\") = 1; got mod(\"k\") = \"\""),
+            ("mod (\"k\") = \"1\"", "malformed comparison: mod (\"k\") = \"1\" (unknown target mod )"),
+            ("mod(\"k\") ? \"1\"", "malformed comparison: mod(\"k\") ? \"1\" (unknown operator ?)"),
+            ("\nbogus x", "invalid txn request: bogus x"),
+            ("\nput", "invalid txn compare request: put"),
+            ("\nput a b --bogus", "invalid txn request: put a b --bogus"),
+            ("\nget k -w json", "invalid txn request: get k -w json"),
+            ("\nput a b c", "invalid txn request: put a b c"),
+            ("\nput a \"\\q\"", "invalid syntax"),
+        ];
+        for (text, complaint) in cases {
+            let (status, found) = parsed(&format!("{text}\n\n\n\n")).expect_err(text);
+            // The advice after ": write " is Solder's addition.
+            let etcdctls = found.split(": write ").next();
+            assert_eq!((status, etcdctls), (Status::InvalidInput, Some(complaint)), "{text:?}");
+        }
+        let (status, _) = parsed("\nput a\n\n\n").expect_err("a put without a value");
+        assert_eq!(status, Status::BadArguments);
+    }
+}

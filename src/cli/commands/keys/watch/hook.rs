@@ -1,0 +1,191 @@
+//! Runs the user's command for watch events, with an optional random delay and retries.
+
+use std::{
+    collections::BTreeMap,
+    ffi::{OsStr, OsString},
+    io::{self, ErrorKind},
+    os::unix::ffi::OsStrExt as _,
+    process::{Command, ExitStatus},
+    time::{Duration, Instant},
+};
+
+use solder_base::{signal::moment, types::Bytes};
+use solder_client::rpc::{Event, WatchResponse};
+
+use crate::{
+    Failure, Status, bytes,
+    output::go,
+    support::backoff::{Backoff, RERUN, chance},
+};
+
+pub(super) struct Hook {
+    /// The program and its arguments, or empty if there is no command.
+    command: Vec<OsString>,
+    /// The longest random delay. The command then runs once for all events until then.
+    splay: Option<Duration>,
+    on_failure: OnFailure,
+    /// The last event, while its random delay lasts.
+    pending: Option<Run>,
+    /// The scheduled retries, one for each key whose newest event made the command fail.
+    retries: BTreeMap<Bytes, Run>,
+}
+
+/// The environment variables of the command.
+type Variables = [(&'static str, OsString); 8];
+
+/// Set for every command that a watch runs.
+pub(super) const EVENT: &str = "SOLDER_WATCH_EVENT";
+const VALUE: &str = "SOLDER_WATCH_VALUE";
+
+/// The memory limit for scheduled retries.
+const RETRIES_BYTES_MAX: usize = 16 << 20;
+
+/// What happens when the command fails.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnFailure {
+    End,
+    GoOn,
+    Retry,
+}
+
+/// A run of the command for one event.
+struct Run {
+    at: Instant,
+    key: Bytes,
+    variables: Variables,
+    backoff: Backoff,
+}
+
+impl Run {
+    fn bytes(&self) -> usize {
+        size_of::<Run>() + self.variables.iter().map(|(_, value)| value.len()).sum::<usize>()
+    }
+}
+
+impl Hook {
+    pub(super) fn new(command: Vec<OsString>, splay: Option<Duration>, on_failure: OnFailure) -> Hook {
+        Hook { command, splay, on_failure, pending: None, retries: BTreeMap::new() }
+    }
+
+    /// Runs the command for each event, or schedules it.
+    pub(super) async fn tell(&mut self, response: &WatchResponse) -> Result<(), Failure> {
+        if self.command.is_empty() {
+            return Ok(());
+        }
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        for event in &response.events {
+            let key = event.kv.as_ref().map(|kv| kv.key.clone()).unwrap_or_default();
+            self.retries.remove(&key);
+            let at = self.pending.take().map_or_else(|| Instant::now() + chance(self.splay), |run| run.at);
+            let run = Run { at, key, variables: variables(revision, event), backoff: RERUN };
+            match self.splay {
+                None => self.execute(run).await?,
+                Some(_) => {
+                    // One run covers all earlier changes.
+                    self.retries.clear();
+                    self.pending = Some(run);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn next(&self) -> Option<&Run> {
+        self.pending.as_ref().or_else(|| self.retries.values().min_by_key(|run| run.at))
+    }
+
+    /// Returns when a scheduled command is due. Cancel-safe.
+    pub(super) async fn due(&self) {
+        moment(self.next().map(|run| run.at)).await;
+    }
+
+    /// Runs the next scheduled command, if there is one.
+    pub(super) async fn run(&mut self) -> Result<(), Failure> {
+        let key = self.next().map(|run| run.key.clone());
+        match self.pending.take().or_else(|| self.retries.remove(&key?)) {
+            Some(run) => self.execute(run).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Waits for the scheduled command, and runs it.
+    pub(super) async fn finish(&mut self) -> Result<(), Failure> {
+        if self.pending.is_some() {
+            self.due().await;
+        }
+        self.run().await
+    }
+
+    async fn execute(&mut self, one: Run) -> Result<(), Failure> {
+        let command = self.command.clone();
+        // Runs on a thread, so that other watches continue.
+        let (ended, one) = smol::unblock(move || (run(&command, &one.variables), one)).await;
+        let (problem, on_failure) = match ended {
+            Ok(status) if status.success() => return Ok(()),
+            Ok(status) => (go::exit(status), self.on_failure),
+            Err(error) => (go::reason(&error), OnFailure::End),
+        };
+        let words: Vec<String> = self.command.iter().map(|word| go::quote(&bytes(word))).collect();
+        let next = if on_failure == OnFailure::Retry { self.retry(one) } else { String::new() };
+        tell!("command [{}] error ({problem}){next}", words.join(" "));
+        if on_failure == OnFailure::End { Err(Failure::silent(Status::Error)) } else { Ok(()) }
+    }
+
+    /// Schedules a retry unless too many are waiting. Returns a suffix for the error message.
+    fn retry(&mut self, mut run: Run) -> String {
+        let (key, pause) = (go::quote(&run.key), run.backoff.next_pause());
+        if self.retries.values().map(Run::bytes).sum::<usize>() > RETRIES_BYTES_MAX {
+            return format!(": {key} is not tried again, because too many other keys wait for that");
+        }
+        self.retries.insert(run.key.clone(), Run { at: Instant::now() + pause, ..run });
+        format!(": {key} is tried again in {}", go::duration(pause))
+    }
+}
+
+/// Runs the command with all variables that fit into an environment: a value must have no zero byte, and there is a
+/// size limit.
+fn run(words: &[OsString], variables: &Variables) -> io::Result<ExitStatus> {
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]);
+    let mut lacking = None;
+    for (name, value) in variables {
+        if value.as_bytes().contains(&0) {
+            // An inherited value would belong to another event.
+            command.env_remove(name);
+            lacking = lacking.or(Some(*name));
+        } else {
+            command.env(name, value);
+        }
+    }
+    let mut status = command.status();
+    if status.as_ref().is_err_and(|error| error.kind() == ErrorKind::ArgumentListTooLong) {
+        status = command.env_remove(VALUE).env_remove("ETCD_WATCH_VALUE").status();
+        lacking = Some(VALUE);
+    }
+    if let Some(name) = lacking {
+        let key = variables.iter().find(|(name, _)| *name == "ETCD_WATCH_KEY").map(|(_, key)| key.display());
+        tell!(
+            "{name} is not set for the key {}: a variable holds no zero bytes and no long texts. The command can read the value with \
+             `solder get`",
+            key.unwrap_or(OsStr::new("").display())
+        );
+    }
+    status
+}
+
+/// etcdctl's variables have quotation marks and escapes; Solder's have the stored bytes.
+fn variables(revision: i64, event: &Event) -> Variables {
+    let kv = event.kv.clone().unwrap_or_default();
+    let kind = event.kind.name().unwrap_or_default();
+    let raw = |bytes: &[u8]| OsStr::from_bytes(bytes).to_owned();
+    [
+        ("ETCD_WATCH_REVISION", revision.to_string().into()),
+        ("ETCD_WATCH_EVENT_TYPE", go::quote(kind.as_bytes()).into()),
+        ("ETCD_WATCH_KEY", go::quote(&kv.key).into()),
+        ("ETCD_WATCH_VALUE", go::quote(&kv.value).into()),
+        ("SOLDER_WATCH_REVISION", kv.mod_revision.to_string().into()),
+        (EVENT, kind.into()),
+        ("SOLDER_WATCH_KEY", raw(&kv.key)),
+        (VALUE, raw(&kv.value)),
+    ]
+}

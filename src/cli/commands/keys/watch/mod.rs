@@ -1,0 +1,227 @@
+//! `watch`: prints changes, or runs a command for them.
+
+mod hook;
+mod interactive;
+mod present;
+
+use std::{ffi::OsString, time::Duration};
+
+use clap::Args;
+use futures_lite::FutureExt as _;
+use solder_base::{
+    signal::returning,
+    types::{AuthError, KeyRange},
+};
+use solder_client::{
+    client::{ClientError, Watch},
+    rpc::{WatchCreateRequest, WatchResponse},
+};
+
+use self::hook::{Hook, OnFailure};
+use crate::{
+    Answer, Failure, Output, Session, Status, bytes, commands::tools::store, output::go, support::values,
+};
+
+/// The arguments that an interactive line also accepts.
+#[derive(Args, Clone)]
+pub(crate) struct Basic {
+    /// The key, or the first one of a range.
+    key: Option<OsString>,
+    /// The range ends before this key.
+    range_end: Option<OsString>,
+    /// Watch the keys that begin with KEY.
+    #[arg(long)]
+    prefix: bool,
+    /// Start at this revision; 0: with the next change.
+    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "REVISION")]
+    rev: i64,
+    /// Also print the key and value from before the change.
+    #[arg(long)]
+    prev_kv: bool,
+    /// Print the current revision now and then while nothing changes.
+    #[arg(long)]
+    progress_notify: bool,
+    /// Run this command for every event, with SOLDER_WATCH_KEY, SOLDER_WATCH_VALUE, SOLDER_WATCH_EVENT (PUT or DELETE) and
+    /// SOLDER_WATCH_REVISION set. ETCD_WATCH_KEY, ETCD_WATCH_VALUE, ETCD_WATCH_EVENT_TYPE and ETCD_WATCH_REVISION are set,
+    /// too, with quotation marks as etcdctl has them.
+    #[arg(last = true)]
+    command: Vec<OsString>,
+}
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    basic: Basic,
+    /// Read `watch` and `progress` lines from standard input.
+    #[arg(short, long)]
+    interactive: bool,
+    /// Start with the current keys: run the command for them, then for each change. Waits for a server that is not up, and
+    /// implies --retry.
+    #[arg(long, conflicts_with_all = ["interactive", "rev"])]
+    now: bool,
+    /// End after the first change.
+    #[arg(long, conflicts_with = "interactive")]
+    once: bool,
+    /// Wait a random time, at most TIME, before the command runs, so that many boards do not run it at once. It then runs only for
+    /// the last of the changes in that time.
+    #[arg(long, value_name = "TIME", value_parser = values::time, requires = "command")]
+    splay: Option<Duration>,
+    /// Run a command that has failed again, with growing pauses, until it works or its key has a newer value.
+    #[arg(long, requires = "command", conflicts_with_all = ["interactive", "once"])]
+    retry: bool,
+    /// With --now: go on after a command that has failed, and do not run it again.
+    #[arg(long, requires = "now", conflicts_with = "retry")]
+    no_retry: bool,
+}
+
+pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
+    let defaults = Defaults::from_environment(if session.as_etcdctl { "ETCDCTL" } else { "SOLDER" })?;
+    if arguments.interactive {
+        return interactive::run(session, &defaults).await;
+    }
+    let separator = std::env::args_os().next_back().is_some_and(|last| last == "--");
+    let request = arguments.basic.request(&defaults, separator)?;
+    let on_failure = match arguments {
+        Arguments { once: true, .. } | Arguments { now: false, retry: false, .. } => OnFailure::End,
+        Arguments { no_retry: true, .. } => OnFailure::GoOn,
+        _ => OnFailure::Retry,
+    };
+    let hook = Hook::new(arguments.basic.command, arguments.splay, on_failure);
+    let events_max = if arguments.once { 1 } else { usize::MAX };
+    let mut follower = Follower { watch: session.client.watch(request.clone()), hook, events_max };
+    if arguments.now {
+        return present::run(request, follower, arguments.once, session).await;
+    }
+    loop {
+        let told = follower.step(session).await?;
+        if told.canceled {
+            return Err(canceled(&told));
+        }
+        if arguments.once && !told.events.is_empty() {
+            return follower.hook.finish().await;
+        }
+    }
+}
+
+/// Builds the error for a canceled watch. The server's reason is already printed. The advice is added here, because a
+/// watch stream has no field for it.
+fn canceled(response: &WatchResponse) -> Failure {
+    let is_for = |error: AuthError| response.cancel_reason.ends_with(&error.to_string());
+    let advice = if is_for(AuthError::UserNameEmpty) {
+        ": log in with --user NAME:PASSWORD, or with an access by `solder login`"
+    } else if is_for(AuthError::Denied) {
+        ": the user's roles, or the access, do not permit reading all of these keys"
+    } else {
+        ""
+    };
+    Failure::new(Status::Interrupted, format_args!("watch is canceled by the server{advice}"))
+}
+
+/// The default range to watch, from `SOLDER_WATCH_KEY` and `SOLDER_WATCH_RANGE_END`, or `ETCDCTL_*` in etcdctl mode.
+pub(crate) struct Defaults {
+    key: Option<OsString>,
+    range_end: Option<OsString>,
+}
+
+impl Defaults {
+    fn from_environment(prefix: &str) -> Result<Defaults, Failure> {
+        // In a command that was run by a watch, these variables describe that watch's event.
+        let is_hook = std::env::var_os(hook::EVENT).is_some();
+        let get = |name: &str| {
+            let value = std::env::var_os(format!("{prefix}_{name}")).filter(|value| !value.is_empty());
+            value.filter(|_| !is_hook || prefix != "SOLDER")
+        };
+        let (key, range_end) = (get("WATCH_KEY"), get("WATCH_RANGE_END"));
+        if let (None, Some(end)) = (&key, &range_end) {
+            let end = go::quote(&bytes(end));
+            let text = format!("{prefix}_WATCH_KEY is empty but got {prefix}_WATCH_RANGE_END={end}");
+            return Err(Failure::bad_arguments(text));
+        }
+        Ok(Defaults { key, range_end })
+    }
+}
+
+impl Basic {
+    /// `separator`: the line ends with `--`, after which a command should follow.
+    fn request(&self, defaults: &Defaults, separator: bool) -> Result<WatchCreateRequest, Failure> {
+        if separator && self.command.is_empty() {
+            return Err(Failure::bad_arguments(
+                "bad number of arguments (found separator --, but no commands)",
+            ));
+        }
+        let (key, range_end) = match (&self.key, &defaults.key) {
+            (Some(_), Some(_)) => {
+                return Err(Failure::bad_arguments(
+                    "bad number of arguments (found conflicting environment key)",
+                ));
+            }
+            (Some(key), None) => (key, &self.range_end),
+            (None, Some(key)) => (key, &defaults.range_end),
+            (None, None) => return Err(Failure::bad_arguments("bad number of arguments")),
+        };
+        let range = match range_end {
+            Some(_) if self.prefix => {
+                return Err(Failure::bad_arguments("`range_end` and `--prefix` are mutually exclusive"));
+            }
+            Some(end) => KeyRange::new(bytes(key), bytes(end)),
+            None if self.prefix => KeyRange::prefix(&bytes(key)),
+            None => KeyRange::single(bytes(key)),
+        };
+        let Basic { progress_notify, prev_kv, rev, .. } = *self;
+        Ok(WatchCreateRequest { progress_notify, prev_kv, ..store::watch(range, rev) })
+    }
+}
+
+/// A watch, and the command to run for its events.
+struct Follower<'a> {
+    watch: Watch<'a>,
+    hook: Hook,
+    /// The maximum number of events to handle from one message.
+    events_max: usize,
+}
+
+impl Follower<'_> {
+    /// Prints the next message and lets the command run.
+    async fn step(&mut self, session: &Session) -> Result<WatchResponse, Failure> {
+        let response = self.next().await??;
+        self.tell(response, session).await
+    }
+
+    /// Runs scheduled commands until the watch has a result. The outer error is that of a command.
+    async fn next(&mut self) -> Result<Result<WatchResponse, ClientError>, Failure> {
+        loop {
+            let due = returning(self.hook.due(), None);
+            let Some(mut result) = due.or(async { Some(self.watch.next().await) }).await else {
+                self.hook.run().await?;
+                continue;
+            };
+            result.iter_mut().for_each(|response| response.events.truncate(self.events_max));
+            return Ok(result);
+        }
+    }
+
+    async fn tell(&mut self, response: WatchResponse, session: &Session) -> Result<WatchResponse, Failure> {
+        print(&response, session)?;
+        self.hook.tell(&response).await?;
+        Ok(response)
+    }
+}
+
+fn print(response: &WatchResponse, session: &Session) -> Result<(), Failure> {
+    if response.canceled {
+        tell!("watch was canceled ({})", reason(response));
+    } else if response.created {
+        return Ok(());
+    } else if response.events.is_empty() {
+        Output::new().line(format_args!("progress notify: {}", store::revision_of(&response.header)));
+    }
+    session.print(&Answer::Watch(response))
+}
+
+fn reason(response: &WatchResponse) -> &str {
+    match response.cancel_reason.as_str() {
+        "" if response.compact_revision != 0 => "etcdserver: mvcc: required revision has been compacted",
+        "" => "etcdserver: mvcc: required revision is a future revision",
+        reason => reason,
+    }
+}

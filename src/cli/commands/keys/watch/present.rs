@@ -1,0 +1,150 @@
+//! `watch --now`: handles the current keys first, and then each change.
+//!
+//! ```text
+//!   read at revision R --differences to the last run--> command     watch from R + 1 --events--> command
+//!        ^                                                                |
+//!        +----------- history was compacted, or the cluster restored -----+
+//! ```
+//!
+//! The command remembers the revision at which it last handled each key, so no change is missed or handled twice. This
+//! also lets it detect deleted keys after the board was offline for longer than history is kept.
+
+use std::collections::BTreeMap;
+
+use async_io::Timer;
+use solder_base::types::{Bytes, KeyRange};
+use solder_client::{
+    client::{ClientError, Seen},
+    rpc::{
+        Event, EventType, KeyValue, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
+        WatchResponse,
+    },
+};
+
+use super::{Follower, canceled};
+use crate::{Failure, Session, commands::tools::store, support::backoff::RECONNECT};
+
+/// The number of keys per page. This many values of the maximum size fit into a small board's memory.
+const PAGE: i64 = 8;
+
+/// The revision at which each key was last handled.
+type Known = BTreeMap<Bytes, i64>;
+
+/// Runs forever, or until the first change if `once` is set.
+pub(super) async fn run(
+    request: WatchCreateRequest,
+    mut follower: Follower<'_>,
+    once: bool,
+    session: &Session,
+) -> Result<(), Failure> {
+    let mut known = Known::new();
+    loop {
+        let (revision, seen) = tell_present(&request, &mut known, &mut follower, session).await?;
+        let request = WatchCreateRequest { start_revision: revision + 1, ..request.clone() };
+        follower.watch = session.client.watch(request).after(seen).patient(say_lost);
+        loop {
+            let response = match follower.next().await? {
+                Ok(response) => follower.tell(response, session).await?,
+                Err(error) if store::has_code(&error, ClientError::HISTORY_CHANGED) => {
+                    tell!("{error}");
+                    // Equal revisions no longer mean equal values.
+                    known.values_mut().for_each(|revision| *revision = 0);
+                    break;
+                }
+                Err(error) => return Err(error.into()),
+            };
+            note(&mut known, &response);
+            match response {
+                response if response.canceled && response.compact_revision > 0 => break,
+                response if response.canceled => return Err(canceled(&response)),
+                response if once && !response.events.is_empty() => return follower.hook.finish().await,
+                _ => {}
+            }
+        }
+        tell!("continuing with the current keys");
+    }
+}
+
+fn note(known: &mut Known, response: &WatchResponse) {
+    for event in &response.events {
+        let Some(kv) = &event.kv else { continue };
+        match event.kind {
+            EventType::Delete => known.remove(&kv.key),
+            _ => known.insert(kv.key.clone(), kv.mod_revision),
+        };
+    }
+}
+
+/// Handles all keys that differ from `known`. Returns the revision that was read, and a `Seen` that lets the watch
+/// detect a changed history.
+async fn tell_present(
+    request: &WatchCreateRequest,
+    known: &mut Known,
+    follower: &mut Follower<'_>,
+    session: &Session,
+) -> Result<(i64, Seen), Failure> {
+    let keys = KeyRange::new(request.key.clone(), request.range_end.clone());
+    let all = RangeRequest { limit: PAGE, ..store::at(keys, 0) };
+    // Keys that still exist move from `known` to `present`, page by page.
+    let (mut range, mut first, mut present) = (all.clone(), None, Known::new());
+    let (mut backoff, mut seen) = (None, Seen::default());
+    loop {
+        let page = match read(&range, session).await {
+            Ok(page) => page,
+            // The revision of a page was compacted meanwhile, or the next endpoint does not have it yet: everything is
+            // read again.
+            Err(error) if store::may_pass(&error) => {
+                known.append(&mut present);
+                (range, first) = (all.clone(), None);
+                if backoff.is_none() {
+                    say_lost(&error);
+                }
+                Timer::after(backoff.get_or_insert(RECONNECT).next_pause()).await;
+                continue;
+            }
+            Err(error) => return Err(error.into()),
+        };
+        seen.note(page.header.as_ref(), page.kvs.iter());
+        let header = first.get_or_insert(page.header.unwrap_or_default()).clone();
+        let last = page.kvs.last().map(|kv| kv.key.clone());
+        for kv in page.kvs {
+            let before = known.remove(&kv.key);
+            present.insert(kv.key.clone(), kv.mod_revision);
+            if before != Some(kv.mod_revision) {
+                follower.tell(event(&header, EventType::Put, kv), session).await?;
+            }
+        }
+        if let Some(last) = last.filter(|_| page.more) {
+            range.revision = header.revision;
+            range.key = KeyRange::key_after(&last);
+            continue;
+        }
+        for key in std::mem::replace(known, present).into_keys() {
+            let kv = KeyValue { key, mod_revision: header.revision, ..KeyValue::default() };
+            follower.tell(event(&header, EventType::Delete, kv), session).await?;
+        }
+        return Ok((header.revision, seen));
+    }
+}
+
+/// Tries a linearizable read, and falls back to a serializable read without a quorum. A lamp need not wait for other
+/// boards.
+async fn read(range: &RangeRequest, session: &Session) -> Result<RangeResponse, ClientError> {
+    match session.client.range(range).await {
+        Err(error) if error.is_transient() => {
+            let own = RangeRequest { serializable: true, ..range.clone() };
+            session.client.range(&own).await
+        }
+        answer => answer,
+    }
+}
+
+fn event(header: &ResponseHeader, kind: EventType, kv: KeyValue) -> WatchResponse {
+    let event = Event { kind, kv: Some(kv), prev_kv: None };
+    WatchResponse { header: Some(header.clone()), events: vec![event], ..WatchResponse::default() }
+}
+
+/// Printed once each time the connection is lost.
+fn say_lost(error: &ClientError) {
+    tell!("{error}: trying again until it works");
+}

@@ -1,0 +1,8 @@
+//! The commands, grouped by subject.
+
+pub(crate) mod client;
+pub(crate) mod cluster;
+pub(crate) mod edge;
+pub(crate) mod keys;
+pub(crate) mod server;
+pub(crate) mod tools;

@@ -1,0 +1,5 @@
+//! Commands that run or inspect the server on this board.
+
+pub(crate) mod check_config;
+pub(crate) mod serve;
+pub(crate) mod wal;

@@ -1,0 +1,151 @@
+//! Copies leases for `mirror --once`. They keep their IDs, so that their clients can renew them at the target. The
+//! mirror renews them itself until the copy is complete.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use solder_client::{
+    client::within,
+    rpc::{
+        self, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
+        StreamCall as _,
+    },
+};
+
+use super::{At as _, Halt, PERMISSION_DENIED, Route};
+use crate::commands::tools::store;
+
+/// The gRPC status code for granting a lease that already exists.
+const FAILED_PRECONDITION: u32 = 9;
+
+/// The maximum renewals per request. The responses must fit in the connection's buffer while the request is being sent.
+const RENEWALS_MAX: usize = 100;
+
+/// How often to check for due renewals. A lease is due after a third of its TTL, so even the shortest lease (two
+/// seconds) tolerates this delay.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+pub(super) struct Leases<'a> {
+    route: &'a Route,
+    /// The next renewal time of each copied lease. The target's limit on leases bounds this map.
+    moved: BTreeMap<i64, Instant>,
+    /// The leases that the mirror had to grant because the target did not have them.
+    pub(super) granted: BTreeSet<i64>,
+    looked_at: Instant,
+    /// The number of renewals per request. It shrinks if the target does not respond to all of them.
+    batch_len: usize,
+}
+
+impl<'a> Leases<'a> {
+    pub(super) fn new(route: &'a Route) -> Leases<'a> {
+        Leases {
+            route,
+            moved: BTreeMap::new(),
+            granted: BTreeSet::new(),
+            looked_at: Instant::now(),
+            batch_len: RENEWALS_MAX,
+        }
+    }
+
+    /// Ensures that the target has this lease. Returns false if the lease has expired or was revoked at the source.
+    pub(super) async fn bring(&mut self, id: i64) -> Result<bool, Halt> {
+        if self.moved.contains_key(&id) {
+            return Ok(true);
+        }
+        let (Route { source, target, .. }, request) =
+            (self.route, LeaseTimeToLiveRequest { id, keys: false });
+        let ttl = source.client.lease_time_to_live(&request).await.at(source)?.granted_ttl;
+        if ttl <= 0 {
+            return Ok(false);
+        }
+        match target.client.lease_grant(&LeaseGrantRequest { ttl, id }).await {
+            // The lease is probably from an earlier run. A longer TTL is no conflict, because clusters differ in their
+            // minimum TTL.
+            Err(error) if store::has_code(&error, FAILED_PRECONDITION) => {
+                let own = target.client.lease_time_to_live(&request).await.at(target)?.granted_ttl;
+                if (1..ttl).contains(&own) {
+                    return Err(Halt::Refused(format!(
+                        "{} has a lease {id:x} of its own, for {own} s instead of {ttl} s: revoke it, or wait until it ends",
+                        target.name
+                    )));
+                }
+                self.renew(&[id]).await?;
+            }
+            granted => {
+                self.renewed(id, granted.at(target)?.ttl);
+                self.granted.insert(id);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Renews the leases that are due. Call this often.
+    pub(super) async fn keep(&mut self) -> Result<(), Halt> {
+        let now = Instant::now();
+        if now - self.looked_at < LOOK_EVERY {
+            return Ok(());
+        }
+        self.looked_at = now;
+        self.renew(&self.moved.iter().filter(|(_, due)| **due <= now).map(|(id, _)| *id).collect::<Vec<_>>())
+            .await
+    }
+
+    /// Renews every lease to its full TTL, which also proves that none has expired and taken its keys with it. Returns
+    /// the number of leases.
+    pub(super) async fn hand_over(&mut self) -> Result<usize, Halt> {
+        let source = &self.route.source;
+        // A lease without keys belongs to no prefix, so it is copied only when all keys are mirrored.
+        if self.route.prefix.is_empty() {
+            match source.client.leases().await {
+                Err(error) if store::has_code(&error, PERMISSION_DENIED) => {
+                    tell!("Warning: leases without keys are not copied: {}: {error}", source.name);
+                }
+                all => {
+                    for lease in all.at(source)?.leases {
+                        self.bring(lease.id).await?;
+                        self.keep().await?;
+                    }
+                }
+            }
+        }
+        self.renew(&self.moved.keys().copied().collect::<Vec<_>>()).await?;
+        Ok(self.moved.len())
+    }
+
+    fn renewed(&mut self, id: i64, ttl_s: i64) {
+        self.moved
+            .insert(id, Instant::now() + Duration::from_secs(ttl_s.clamp(0, 86_400).unsigned_abs()) / 3);
+    }
+
+    async fn renew(&mut self, mut ids: &[i64]) -> Result<(), Halt> {
+        let target = &self.route.target;
+        let time = target.client.options().command_timeout;
+        let retry = |why: String| Halt::Retry(format!("{}: {why}", target.name));
+        while !ids.is_empty() {
+            let batch = &ids[..ids.len().min(self.batch_len)];
+            let body: Vec<u8> =
+                batch.iter().flat_map(|id| rpc::encode(&LeaseKeepAliveRequest { id: *id })).collect();
+            let opening = target.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &body);
+            let mut stream = within(time, opening).await.at(target)?;
+            for id in batch {
+                match within(time, stream.next::<LeaseKeepAliveResponse>()).await {
+                    Ok(Some(answer)) if answer.ttl > 0 => self.renewed(*id, answer.ttl),
+                    Ok(Some(_)) => {
+                        return Err(retry(format!("lease {id:x} expired before the copy was complete")));
+                    }
+                    // etcd's gateway stops reading a request once it has begun to respond.
+                    _ if batch.len() > 1 => {
+                        self.batch_len = batch.len() / 2;
+                        break;
+                    }
+                    Ok(None) => return Err(retry(format!("no response to the renewal of lease {id:x}"))),
+                    Err(error) => return Err(target.halt(error)),
+                }
+                ids = &ids[1..];
+            }
+        }
+        Ok(())
+    }
+}

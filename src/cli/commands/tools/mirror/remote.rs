@@ -1,0 +1,103 @@
+//! Connects to the remote cluster of a mirror: addresses, certificates and login.
+
+use std::{path::PathBuf, sync::Arc};
+
+use clap::Args;
+use solder_base::tls::{self, Trust};
+use solder_client::{
+    client::{Client, Endpoint, Options, Security},
+    rpc::AuthenticateRequest,
+};
+
+use super::{At as _, Halt, Side};
+use crate::{Failure, Globals, commands::cluster::users, support::session::Endpoints};
+
+#[derive(Args)]
+#[group(id = "remote")]
+pub(super) struct Arguments {
+    /// The other cluster, Solder or etcd: client addresses with commas between them, or the URL of an access.
+    url: Endpoints,
+    /// Certificate of the other cluster's CA [default: that of --cacert, or those of this system].
+    #[arg(long, value_name = "FILE")]
+    remote_cacert: Option<PathBuf>,
+    /// This client's certificate for the other cluster [default: that of --cert].
+    #[arg(long, value_name = "FILE", requires = "remote_key")]
+    remote_cert: Option<PathBuf>,
+    /// That certificate's key.
+    #[arg(long, value_name = "FILE", requires = "remote_cert")]
+    remote_key: Option<PathBuf>,
+    /// A user of the other cluster. The password is asked for if it is not given.
+    #[arg(long, value_name = "NAME:PASSWORD", env = "SOLDER_REMOTE_USER", hide_env_values = true)]
+    remote_user: Option<String>,
+}
+
+/// Parts of error texts, and the advice for each.
+pub(super) const ADVICE: [(&str, &str); 6] = [
+    ("of another CA", ": give an access token URL, or name the CA with --remote-cacert"),
+    ("CertificateRequired", ": give --remote-cert and --remote-key"),
+    ("user name is empty", ": log in there with --remote-user NAME:PASSWORD"),
+    ("permission denied", ": the access token, or the user of --remote-user, needs the keys of --prefix"),
+    (
+        "answered 404",
+        ". If this is etcd 3.4 or newer, its JSON gateway is turned off: start it with --enable-grpc-gateway=true. Otherwise check that \
+         this is the client port",
+    ),
+    (
+        "CommonName of client",
+        ". etcd's JSON gateway rejects certificates that have a common name (CN). Use one without a CN, and log in with --remote-user",
+    ),
+];
+
+/// Like `ADVICE`, but only for a cluster that has never responded. A gRPC-only server ends an HTTP/1.1 connection in
+/// one of these ways.
+pub(super) const ADVICE_AT_FIRST: [(&str, &str); 4] = [
+    ("does not speak HTTP/1.1", GRPC_ONLY),
+    ("the server closed it", GRPC_ONLY),
+    ("reset by peer", GRPC_ONLY),
+    ("NoApplicationProtocol", GRPC_ONLY),
+];
+
+const GRPC_ONLY: &str = ". If this is an etcd that serves only gRPC on this port, give the URL of its JSON gateway, which \
+                         --listen-client-http-urls sets (port 2382 in k3s)";
+
+pub(super) struct Remote {
+    options: Options,
+    login: Option<AuthenticateRequest>,
+}
+
+impl Remote {
+    pub(super) fn new(arguments: &Arguments, globals: &Globals) -> Result<Remote, Failure> {
+        let mut endpoints = arguments.url.0.clone().map_err(Failure::bad_arguments)?;
+        if endpoints.iter().any(Endpoint::lacks_security) {
+            let security = Arc::new(security(arguments, globals)?);
+            endpoints = endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect();
+        }
+        let user = arguments.remote_user.as_deref().map(|user| users::credential(user, None)).transpose()?;
+        let login = user.as_deref().and_then(|user| user.split_once(':'));
+        let login = login
+            .map(|(name, password)| AuthenticateRequest { name: name.into(), password: password.into() });
+        Ok(Remote { options: globals.options(endpoints), login })
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.options.endpoints[0].to_string()
+    }
+
+    /// Creates the client. With `--remote-user`, logs in first, because etcd accepts only tokens.
+    pub(super) async fn connect(&self, role: &str) -> Result<Side, Halt> {
+        let side = Side { is_remote: true, ..Side::new(role, self.options.clone()) };
+        let Some(login) = &self.login else { return Ok(side) };
+        let token = side.client.call(login).await.at(&side)?.token;
+        let options = Options { authorization: Some(token), ..side.client.options().clone() };
+        Ok(Side { client: Client::new(options).for_bulk_transfers(), ..side })
+    }
+}
+
+fn security(arguments: &Arguments, globals: &Globals) -> Result<Security, Failure> {
+    let trust = match (&arguments.remote_cacert, globals.trust()?) {
+        (Some(path), _) => Trust::Authorities(tls::certificates(path)?),
+        (None, Some(trust)) => trust,
+        (None, None) => Trust::Authorities(tls::system_authorities()?),
+    };
+    Ok(globals.security(&trust, arguments.remote_cert.as_deref().zip(arguments.remote_key.as_deref()))?)
+}

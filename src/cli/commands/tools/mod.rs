@@ -1,0 +1,8 @@
+//! Tools that are built on the client: templates, mirrors, job queues and the demo.
+
+pub(crate) mod demo;
+pub(crate) mod mirror;
+pub(crate) mod queue;
+pub(crate) mod render;
+pub(crate) mod store;
+pub(crate) mod trouble;

@@ -1,0 +1,311 @@
+//! Replaces a rendered file atomically, and ensures that the program which uses the file eventually reloads it.
+//!
+//! Hidden files in the same directory record the progress, so that a change can be recovered after a power failure.
+//! Patterns such as `conf.d/*` do not match them. The last column is the recovery action:
+//!
+//! ```text
+//!   .NAME.solder-new       the new text, before the swap                          remove it
+//!   .NAME.solder-old       the old file, until check and reload have succeeded    restore it
+//!   .NAME.solder-none      replaces solder-old if the file did not exist          remove the file
+//!   .NAME.solder-reload    the program may have loaded different content          reload
+//! ```
+//!
+//! A rollback needs no free space.
+//!
+//! A mount point cannot be replaced, and a container keeps the inode that it has mounted. Such a file is overwritten
+//! instead. It may be incomplete for a moment, or after a power failure until the old file is restored.
+
+use std::{
+    cell::Cell,
+    ffi::OsString,
+    fs::{self, File, OpenOptions},
+    io::{self, ErrorKind, Write as _},
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use async_io::Timer;
+use rustix::fs::{FlockOperation, flock};
+use solder_base::system;
+
+use super::{Commands, quote, shell};
+use crate::output::go;
+
+const LOCK_POLL: Duration = Duration::from_millis(50);
+
+/// How long recovery waits for the directory lock. It is short because the boot waits for recovery.
+const RECOVERY_WAIT: Duration = Duration::from_secs(5);
+
+/// The output file, with its check and reload commands.
+pub(super) struct Target {
+    pub(super) path: PathBuf,
+    commands: Commands,
+    in_place: bool,
+    next_reload_at: Cell<Instant>,
+}
+
+impl Target {
+    pub(super) fn new(path: PathBuf, commands: Commands, in_place: bool) -> Target {
+        let path = std::path::absolute(&path).unwrap_or(path);
+        Target { path, commands, in_place, next_reload_at: Cell::new(Instant::now()) }
+    }
+
+    pub(super) fn next_reload_at(&self) -> Instant {
+        self.next_reload_at.get()
+    }
+
+    /// The message to print after `install` has succeeded.
+    pub(super) fn done(&self, is_written: bool, revision: i64) -> String {
+        let what = match (is_written, &self.commands.reload) {
+            (false, _) => "is up to date",
+            (true, None) => "was written",
+            (true, Some(_)) => "was written and reloaded",
+        };
+        let revision = if revision > 0 { format!(" (revision {revision})") } else { String::new() };
+        format!("{} {what}{revision}", self.path.display())
+    }
+
+    /// Rolls back an interrupted change.
+    pub(super) async fn recover(&self) -> Result<(), String> {
+        self.open(RECOVERY_WAIT.min(self.commands.time_limit)).await.map(drop)
+    }
+
+    async fn open(&self, longest_wait: Duration) -> Result<Place, String> {
+        let begun = Instant::now();
+        let place = loop {
+            match Place::lock(self.path.clone(), self.in_place) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock && begun.elapsed() < longest_wait => {
+                    Timer::after(LOCK_POLL).await
+                }
+                locked => break locked.map_err(|error| self.unwritable(&error))?,
+            };
+        };
+        if place.undo().map_err(|error| self.unwritable(&error))? {
+            tell!("{} is as it was before a change that was interrupted", self.path.display());
+        }
+        Ok(place)
+    }
+
+    /// Writes `text`, if given, and ensures that the program has reloaded the file. Returns true if the content
+    /// changed.
+    pub(super) async fn install(&self, text: Option<&[u8]>) -> Result<bool, String> {
+        let (place, path) = (self.open(self.commands.time_limit).await?, self.path.display());
+        let Some(text) = text.filter(|text| !fs::read(&place.file).is_ok_and(|old| old == *text)) else {
+            self.settle(&place).await.map_err(|why| format!("{path} is not reloaded: {why}"))?;
+            return Ok(false);
+        };
+        let mut needs_reload = place.reload.exists();
+        let Err(why) = self.replace(&place, text, &mut needs_reload).await else { return Ok(true) };
+        let undone = place.undo().and_then(|_| if needs_reload { Ok(false) } else { remove(&place.reload) });
+        undone.map_err(|error| {
+            format!("{why}, and the old {path} cannot be put back: {}", go::reason(&error))
+        })?;
+        let also =
+            if self.settle(&place).await.is_ok() { "" } else { ". The reload fails with the old file, too" };
+        Err(format!("{path} stays as it was: {why}{also}"))
+    }
+
+    /// `needs_reload` is set once the program may have read the new text.
+    async fn replace(&self, place: &Place, text: &[u8], needs_reload: &mut bool) -> Result<(), String> {
+        let unwritable = |error: io::Error| self.unwritable(&error);
+        let check = self.commands.check.as_deref();
+        let early = check.filter(|check| check.contains("{}")).map(|check| with_path(check, &place.new));
+        place.prepare(text).map_err(unwritable)?;
+        self.run(early.as_deref()).await?;
+        place.swap().map_err(unwritable)?;
+        self.run(check.filter(|_| early.is_none())).await?;
+        *needs_reload = true;
+        self.reload().await?;
+        place.accept().map_err(unwritable)
+    }
+
+    /// Runs the reload command if the reload marker exists.
+    async fn settle(&self, place: &Place) -> Result<(), String> {
+        if place.reload.exists() {
+            self.reload().await?;
+            remove(&place.reload).map_err(|error| self.unwritable(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Reloads without waiting for `--min-interval`, because the reload after a rollback is urgent. Each reload
+    /// postpones the next change instead.
+    async fn reload(&self) -> Result<(), String> {
+        let Commands { reload: Some(line), min_interval, .. } = &self.commands else { return Ok(()) };
+        let result = self.run(Some(line)).await;
+        let start = self.next_reload_at.get().max(Instant::now());
+        self.next_reload_at.set(start.checked_add(*min_interval).unwrap_or(start));
+        result
+    }
+
+    async fn run(&self, line: Option<&str>) -> Result<(), String> {
+        let Some(line) = line else { return Ok(()) };
+        shell::run(line, self.commands.time_limit).await
+    }
+
+    fn unwritable(&self, error: &io::Error) -> String {
+        let advice = match error.kind() {
+            ErrorKind::PermissionDenied => ": run this as root, or as the owner of the file and its folder",
+            ErrorKind::WouldBlock => {
+                ": another program, such as a `solder render` in its reload, has locked the folder"
+            }
+            ErrorKind::NotFound => ": create its directory first",
+            _ => "",
+        };
+        format!("cannot write {}: {}{advice}", self.path.display(), go::reason(error))
+    }
+}
+
+fn with_path(check: &str, path: &Path) -> String {
+    check.replace("'{}'", "{}").replace("\"{}\"", "{}").replace("{}", &quote::shell(&path.to_string_lossy()))
+}
+
+/// The paths of the output file and its hidden files. Holds a lock on their directory, so that a check never sees a
+/// file that another `render` has not yet accepted.
+struct Place {
+    folder: File,
+    file: PathBuf,
+    new: PathBuf,
+    old: PathBuf,
+    none: PathBuf,
+    reload: PathBuf,
+    in_place: bool,
+}
+
+impl Place {
+    fn lock(mut file: PathBuf, in_place: bool) -> io::Result<Place> {
+        // Resolve symlinks, even dangling ones, so that the target is replaced and not the link. The limit is the
+        // kernel's.
+        const LINKS_MAX: usize = 40;
+        for _ in 0..LINKS_MAX {
+            let Ok(target) = fs::read_link(&file) else { break };
+            file.pop();
+            file.push(target);
+        }
+        let is_special = fs::symlink_metadata(&file).is_ok_and(|found| !found.is_file());
+        let (Some(parent), Some(name), false) = (file.parent(), file.file_name(), is_special) else {
+            return Err(io::Error::other("it is not a regular file. Use - to print the text"));
+        };
+        let folder = File::open(parent)?;
+        flock(&folder, FlockOperation::NonBlockingLockExclusive)?;
+        let [new, old, none, reload] = ["new", "old", "none", "reload"].map(|kind| {
+            parent.join(OsString::from_iter([".".as_ref(), name, ".solder-".as_ref(), kind.as_ref()]))
+        });
+        Ok(Place { folder, file, new, old, none, reload, in_place })
+    }
+
+    /// Backs up the old file, and writes the new text to a hidden file.
+    fn prepare(&self, text: &[u8]) -> io::Result<()> {
+        if !self.file.try_exists()? {
+            mark(&self.none)?;
+        } else if self.in_place || fs::hard_link(&self.file, &self.old).is_err() {
+            // Links do not work across mounts or on FAT, as in /boot.
+            self.write_new(&fs::read(&self.file)?)?;
+            system::rename(&self.new, &self.old)?;
+        }
+        self.write_new(text)
+    }
+
+    fn write_new(&self, text: &[u8]) -> io::Result<()> {
+        let before = fs::metadata(&self.file).ok();
+        let mode = if before.is_some() { 0o600 } else { 0o644 };
+        let mut new = OpenOptions::new().write(true).create_new(true).mode(mode).open(&self.new)?;
+        new.write_all(text)?;
+        if let Some(before) = before {
+            // A file that is overwritten keeps its owner anyway.
+            fchown(&new, Some(before.uid()), Some(before.gid()))
+                .or_else(|error| if self.in_place { Ok(()) } else { Err(error) })?;
+            new.set_permissions(before.permissions())?;
+        }
+        new.sync_all()
+    }
+
+    fn swap(&self) -> io::Result<()> {
+        mark(&self.reload)?;
+        self.folder.sync_all()?;
+        self.take_content_of(&self.new)
+    }
+
+    /// Moves `source` onto the file. If the file cannot or must not be replaced, it is overwritten.
+    fn take_content_of(&self, source: &Path) -> io::Result<()> {
+        if !self.in_place || !self.file.exists() {
+            match system::rename(source, &self.file) {
+                Err(error) if error.kind() == ErrorKind::ResourceBusy => {}
+                // If both paths are hard links to one file, rename leaves both in place.
+                renamed => return renamed.and_then(|()| remove(source).map(drop)),
+            }
+        }
+        let text = fs::read(source)?;
+        // A read-only mount must not keep a failed change from being undone.
+        if fs::read(&self.file)? != text {
+            let mut file = OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(&self.file)?;
+            file.write_all(&text)?;
+            file.set_len(text.len() as u64)?;
+            file.sync_all()?;
+        }
+        remove(source).map(drop)
+    }
+
+    fn accept(&self) -> io::Result<()> {
+        remove(&self.old)?;
+        remove(&self.none)?;
+        self.folder.sync_all()?;
+        remove(&self.reload).map(drop)
+    }
+
+    /// Rolls back an unfinished change. Returns false if there was none.
+    fn undo(&self) -> io::Result<bool> {
+        remove(&self.new)?;
+        if self.old.exists() {
+            self.take_content_of(&self.old)?;
+        } else if self.none.exists() {
+            remove(&self.file)?;
+            self.folder.sync_all()?;
+            remove(&self.none)?;
+        } else {
+            return Ok(false);
+        }
+        self.folder.sync_all().map(|()| true)
+    }
+}
+
+/// Creates an empty marker file. Never follows a symlink, which another user of the directory could have planted.
+fn mark(path: &Path) -> io::Result<()> {
+    match File::create_new(path) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Removes a file. Returns false if it did not exist.
+fn remove(path: &Path) -> io::Result<bool> {
+    // Check first: on a read-only file system, even removing a missing file fails.
+    if fs::symlink_metadata(path).is_ok() { fs::remove_file(path).map(|()| true) } else { Ok(false) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_ends_after_any_step_is_undone_unless_it_was_accepted() {
+        let cases = [None, Some("old"), Some("older and longer")]
+            .into_iter()
+            .flat_map(|old| [(old, false), (old, true)]);
+        for (old, in_place, steps) in
+            cases.flat_map(|(old, in_place)| (1..=3).map(move |steps| (old, in_place, steps)))
+        {
+            let folder = tempfile::tempdir().expect("a directory");
+            let place = Place::lock(folder.path().join("site.conf"), in_place).expect("a lock");
+            old.into_iter().for_each(|old| fs::write(&place.file, old).expect("room"));
+            let all = [|place: &Place| place.prepare(b"new"), Place::swap, Place::accept];
+            all[..steps].iter().for_each(|step| step(&place).expect("room"));
+            assert_eq!(place.undo().expect("room"), steps < 3);
+            let wanted = if steps == 3 { Some("new") } else { old };
+            assert_eq!(fs::read_to_string(&place.file).ok().as_deref(), wanted, "{steps} steps");
+            let left = [&place.new, &place.old, &place.none, &place.reload].map(|path| path.exists());
+            assert_eq!(left, [false, false, false, steps == 2], "{steps} steps");
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Reads the keys that a template requests, all at one revision, and records the ranges to watch. The reads block, so
+//! they run on the template's thread.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_io::block_on;
+use solder_base::types::{Bytes, KeyRange};
+use solder_client::{
+    client::{Client, ClientError},
+    rpc::MemberListRequest,
+};
+
+use crate::{
+    commands::tools::store::{self, Cursor},
+    output::go,
+};
+
+/// Limits the data that a template reads. All of it is in memory at once, along with the output.
+const BYTES_MAX: usize = 16 << 20;
+
+/// The memory overhead per key, in addition to the bytes of the key and value.
+const KEY_OVERHEAD_BYTES: usize = 128;
+
+/// Limits the number of ranges, because each range costs a request and a watch.
+const RANGES_MAX: usize = 2000;
+
+/// What one render has read, with any errors and warnings.
+#[derive(Default)]
+pub(super) struct Reads {
+    pub(super) ranges: Vec<KeyRange>,
+    /// The revision of all reads, or 0 if nothing was read.
+    pub(super) revision: i64,
+    pub(super) error: Option<ClientError>,
+    /// Items that were skipped, and why.
+    pub(super) warnings: BTreeSet<String>,
+}
+
+pub(super) struct Reader {
+    client: Client,
+    values: BTreeMap<Bytes, Bytes>,
+    bytes: usize,
+    own: Option<serde_json::Value>,
+    members: Option<Vec<String>>,
+    pub(super) reads: Reads,
+}
+
+impl Reader {
+    pub(super) fn new(client: Client) -> Reader {
+        let reads = Reads::default();
+        Reader { client, values: BTreeMap::new(), bytes: 0, own: None, members: None, reads }
+    }
+
+    pub(super) fn get(&mut self, key: &str) -> Result<Option<String>, String> {
+        if !self.reads.ranges.iter().any(|range| range.contains(key.as_bytes())) {
+            self.read(KeyRange::single(key))?;
+        }
+        self.values.get(&Bytes::from(key)).map(|value| text(key.as_bytes(), value)).transpose()
+    }
+
+    /// The names and values of the keys under a prefix. The names do not include the prefix.
+    pub(super) fn texts_below(&mut self, prefix: &str) -> Result<Vec<(String, String)>, String> {
+        self.below(prefix)?
+            .iter()
+            .map(|(key, value)| Ok((text(key, &key[prefix.len()..])?, text(key, value)?)))
+            .collect()
+    }
+
+    pub(super) fn below(&mut self, prefix: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
+        let range = KeyRange::prefix(prefix.as_bytes());
+        if !self.reads.ranges.iter().any(|read| read.overlap(&range).as_ref() == Some(&range)) {
+            self.read(range)?;
+        }
+        let from_prefix = self.values.range(Bytes::from(prefix)..);
+        let found = from_prefix.take_while(|(key, _)| key.starts_with(prefix.as_bytes()));
+        Ok(found.map(|(key, value)| (key.clone(), value.clone())).collect())
+    }
+
+    /// Tells whether a member has this name. A client that may not list members gets `false`.
+    pub(super) fn is_member(&mut self, name: &str) -> bool {
+        let list =
+            || block_on(self.client.member_list(&MemberListRequest::default())).map(|list| list.members);
+        let names = || list().into_iter().flatten().map(|member| member.name).collect();
+        self.members.get_or_insert_with(names).iter().any(|member| member == name)
+    }
+
+    /// Names the keys that a string probably came from, for a message.
+    pub(super) fn origin_of(&self, string: &str) -> Option<String> {
+        let quoted = serde_json::Value::from(string).to_string();
+        let is_in_json = |value| {
+            serde_json::from_slice::<serde_json::Value>(value)
+                .is_ok_and(|json| json.to_string().contains(&quoted))
+        };
+        let bytes = string.as_bytes();
+        let contains = |text: &[u8]| memchr::memmem::find(text, bytes).is_some();
+        let ranked = self.values.iter().filter_map(|(key, value)| match () {
+            () if **value == *bytes || !bytes.is_empty() && key.ends_with(bytes) => Some((0, key)),
+            () if is_in_json(value) => Some((1, key)),
+            () => (contains(key) || contains(value)).then_some((2, key)),
+        });
+        let ranked = Vec::from_iter(ranked);
+        let best = ranked.iter().map(|(rank, _)| *rank).min()?;
+        let keys = ranked.iter().filter(|(rank, _)| *rank == best).take(3).map(|(_, key)| go::quote(key));
+        Some(format!("the key {}", Vec::from_iter(keys).join(" or ")))
+    }
+
+    /// Fetches and caches `/self` from the first endpoint.
+    pub(super) fn own(&mut self) -> Result<&serde_json::Value, String> {
+        let own = match self.own.take() {
+            Some(own) => own,
+            None => {
+                // Do not fail over: another endpoint would describe a different board.
+                let first = self.client.of(&self.client.options().endpoints[0]);
+                let page =
+                    block_on(first.page("GET", "/self")).map_err(|error| self.reads.failed("self", error))?;
+                serde_json::from_str(&page).map_err(|error| format!("self is not understood: {error}"))?
+            }
+        };
+        Ok(self.own.insert(own))
+    }
+
+    fn read(&mut self, range: KeyRange) -> Result<(), String> {
+        if self.reads.ranges.len() == RANGES_MAX {
+            return Err(format!(
+                "more than {RANGES_MAX} keys are read one by one: read them together, with keys('prefix/')"
+            ));
+        }
+        let name = go::quote(&range.key);
+        let mut cursor = Cursor::new(&self.client, store::at(range.clone(), self.reads.revision));
+        while let Some(kv) = block_on(cursor.next()).map_err(|error| self.reads.failed(&name, error))? {
+            self.bytes += kv.key.len() + kv.value.len() + KEY_OVERHEAD_BYTES;
+            if self.bytes > BYTES_MAX {
+                return Err(format!(
+                    "with {name}, more than {} MiB of keys are read: use a longer prefix",
+                    BYTES_MAX >> 20
+                ));
+            }
+            self.values.insert(kv.key, kv.value);
+        }
+        self.reads.revision = cursor.revision();
+        self.reads.ranges.push(range);
+        Ok(())
+    }
+}
+
+impl Reads {
+    fn failed(&mut self, what: &str, error: ClientError) -> String {
+        format!("cannot read {what}: {}", self.error.insert(error))
+    }
+}
+
+fn text(key: &[u8], bytes: &[u8]) -> Result<String, String> {
+    String::from_utf8(bytes.to_vec()).map_err(|_| format!("the key {} is not valid UTF-8", go::quote(key)))
+}

@@ -1,0 +1,167 @@
+//! Helpers for paged reads, watches and transactions, used by commands that build on keys, such as `render`, `mirror`
+//! and `queue`.
+
+use std::collections::VecDeque;
+
+use solder_base::types::{Bytes, KeyRange};
+use solder_client::{
+    client::{Client, ClientError, Stream, equal},
+    rpc::{
+        self, Compare, CompareOperand, CompareTarget, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest,
+        RequestOp, ResponseHeader, StreamCall as _, WatchCreateRequest, WatchRequest, WatchResponse,
+    },
+};
+
+/// The target size of a page. Value sizes are not known in advance, so pages start small and grow until they reach it.
+const PAGE_BYTES: usize = 256 << 10;
+const PAGE_KEYS_FIRST: i64 = 8;
+const PAGE_KEYS_MAX: i64 = 2048;
+
+/// gRPC's code for a full store, and for too many requests.
+pub(crate) const RESOURCE_EXHAUSTED: u32 = 8;
+
+/// A request to read `range` at `revision`, where 0 means the newest revision.
+pub(crate) fn at(range: KeyRange, revision: i64) -> RangeRequest {
+    RangeRequest { key: range.key, range_end: range.range_end, revision, ..RangeRequest::default() }
+}
+
+/// A request to watch `range`. If `start_revision` is 0, the watch starts with the next change.
+pub(crate) fn watch(range: KeyRange, start_revision: i64) -> WatchCreateRequest {
+    let KeyRange { key, range_end } = range;
+    WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() }
+}
+
+pub(crate) fn revision_of(header: &Option<ResponseHeader>) -> i64 {
+    header.as_ref().map_or(0, |header| header.revision)
+}
+
+pub(crate) async fn get(
+    client: &Client,
+    key: &Bytes,
+    revision: i64,
+) -> Result<Option<KeyValue>, ClientError> {
+    Ok(client.range(&at(KeyRange::single(key.clone()), revision)).await?.kvs.pop())
+}
+
+pub(crate) fn put(key: Bytes, value: impl Into<Bytes>, lease: i64) -> RequestOp {
+    RequestOp::Put(PutRequest { key, value: value.into(), lease, ..PutRequest::default() })
+}
+
+pub(crate) fn delete(key: Bytes) -> RequestOp {
+    RequestOp::DeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
+}
+
+/// A condition that the key's mod revision is `revision`. With 0, the key must not exist.
+pub(crate) fn written_at(key: &Bytes, revision: i64) -> Compare {
+    equal(key, CompareTarget::Mod, CompareOperand::ModRevision(revision))
+}
+
+pub(crate) fn has_code(error: &ClientError, wanted: u32) -> bool {
+    matches!(error, ClientError::Refused { code, .. } if *code == wanted)
+}
+
+/// Whether a retry can succeed, on another member or at a newer revision.
+pub(crate) fn may_pass(error: &ClientError) -> bool {
+    const DEADLINE_EXCEEDED: u32 = 4;
+    error.is_transient() || has_code(error, ClientError::OUT_OF_RANGE) || has_code(error, DEADLINE_EXCEEDED)
+}
+
+/// Iterates over a range in key order, at a single revision, with one page in memory at a time.
+pub(crate) struct Cursor<'a> {
+    client: &'a Client,
+    request: RangeRequest,
+    page: VecDeque<KeyValue>,
+    has_more: bool,
+}
+
+impl<'a> Cursor<'a> {
+    pub(crate) fn new(client: &'a Client, request: RangeRequest) -> Cursor<'a> {
+        let limit = if request.keys_only { PAGE_KEYS_MAX } else { PAGE_KEYS_FIRST };
+        Cursor { client, request: RangeRequest { limit, ..request }, page: VecDeque::new(), has_more: true }
+    }
+
+    /// The revision that is read. It is known after the first `next`.
+    pub(crate) fn revision(&self) -> i64 {
+        self.request.revision
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Option<KeyValue>, ClientError> {
+        self.next_if(|_| true).await
+    }
+
+    pub(crate) async fn next_if(
+        &mut self,
+        is_wanted: impl FnOnce(&Bytes) -> bool,
+    ) -> Result<Option<KeyValue>, ClientError> {
+        while self.page.is_empty() && self.has_more {
+            match self.read_page().await {
+                Err(ClientError::TooLarge { .. } | ClientError::DeadlineExceeded)
+                    if self.request.limit > 1 =>
+                {
+                    self.request.limit = 1
+                }
+                read => read?,
+            }
+        }
+        Ok(if self.page.front().is_some_and(|kv| is_wanted(&kv.key)) { self.page.pop_front() } else { None })
+    }
+
+    async fn read_page(&mut self) -> Result<(), ClientError> {
+        let page = self.client.range(&self.request).await?;
+        let request = &mut self.request;
+        if request.revision == 0 {
+            request.revision = revision_of(&page.header);
+        }
+        if let Some(last) = page.kvs.last() {
+            request.key = KeyRange::key_after(&last.key);
+        }
+        let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+        request.limit =
+            if bytes < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 }.clamp(1, PAGE_KEYS_MAX);
+        self.has_more = page.more && !page.kvs.is_empty();
+        self.page = page.kvs.into();
+        Ok(())
+    }
+}
+
+/// Watches several ranges on one connection. Unlike `Watch`, it does not reconnect, because the next server may have
+/// different data, for example after a restore.
+pub(crate) struct Changes {
+    stream: Stream,
+    is_in_fragments: bool,
+}
+
+impl Changes {
+    pub(crate) async fn after(
+        client: &Client,
+        ranges: &[KeyRange],
+        revision: i64,
+    ) -> Result<Changes, ClientError> {
+        let mut body = Vec::new();
+        for range in ranges {
+            let request =
+                WatchCreateRequest { fragment: true, ..watch(range.clone(), revision.saturating_add(1)) };
+            rpc::encode_into(&WatchRequest::Create(request), &mut body);
+        }
+        let stream = client.led_stream(WatchRequest::TARGET.path, &body).await?;
+        Ok(Changes { stream, is_in_fragments: false })
+    }
+
+    /// Returns the next message with events, or an empty message that ends a fragmented revision. Returns `None` if the
+    /// required history was compacted. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Result<Option<WatchResponse>, ClientError> {
+        let why = loop {
+            match self.stream.next::<WatchResponse>().await? {
+                Some(response) if response.compact_revision > 0 => return Ok(None),
+                Some(response) if response.canceled => break response.cancel_reason,
+                Some(response) if response.events.is_empty() && !self.is_in_fragments => {}
+                Some(response) => {
+                    self.is_in_fragments = response.fragment;
+                    return Ok(Some(response));
+                }
+                None => break "the watch ended".to_owned(),
+            }
+        };
+        Err(ClientError::Broken { endpoint: self.stream.endpoint().to_string(), what: why, unknown: false })
+    }
+}

@@ -1,0 +1,93 @@
+//! Reports the current problem of a long-running command, on standard error and in a key that `solder status` and the
+//! web UI show.
+//!
+//! The key has a lease, so it expires when the process exits. Nothing is written or renewed while there is no problem.
+
+use std::{cell::RefCell, time::Duration};
+
+use async_io::Timer;
+use futures_lite::future::or;
+use solder_base::{
+    signal::{Signal, returning},
+    system::host_name,
+    types::Bytes,
+};
+use solder_client::{
+    client::{Client, ClientError},
+    rpc::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest},
+};
+use solder_edge::services::TROUBLES;
+
+const TTL_S: i64 = 20;
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// The current problem of a command, if any, and the key that publishes it.
+pub(crate) struct Trouble {
+    key: Bytes,
+    reason: RefCell<Option<String>>,
+    changed: Signal,
+}
+
+impl Trouble {
+    /// `task` distinguishes this command from others on this machine.
+    pub(crate) fn new(task: &str) -> Trouble {
+        let key = format!("{TROUBLES}{}/{task}", host_name()).into_bytes().into();
+        Trouble { key, reason: RefCell::default(), changed: Signal::new() }
+    }
+
+    /// Reports a problem. Does nothing if `reason` is already the current problem.
+    pub(crate) fn set(&self, reason: String) {
+        if self.reason.borrow().as_ref() != Some(&reason) {
+            tell!("Error: {reason}");
+            self.reason.replace(Some(reason));
+            self.changed.raise();
+        }
+    }
+
+    /// Clears the problem. Returns false if there was none.
+    pub(crate) fn end(&self) -> bool {
+        self.reason.take().inspect(|_| self.changed.raise()).is_some()
+    }
+
+    /// Keeps the key up to date. Never returns.
+    pub(crate) async fn publish<T>(&self, client: &Client) -> T {
+        let mut lease = None;
+        loop {
+            match self.publish_once(client, &mut lease).await {
+                Ok(()) => {}
+                Err(error) if error.is_transient() => drop(Timer::after(RETRY_AFTER).await),
+                Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) if lease.take().is_some() => {}
+                Err(error) => {
+                    tell!(
+                        "Warning: `solder status` does not show this: cannot write {}: {error}",
+                        self.key.escape_ascii()
+                    );
+                    self.changed.raised().await;
+                }
+            }
+        }
+    }
+
+    /// Writes or deletes the key, then waits until it has to be updated again.
+    async fn publish_once(&self, client: &Client, lease: &mut Option<i64>) -> Result<(), ClientError> {
+        let changed = returning(self.changed.raised(), Ok(()));
+        let Some(reason) = self.reason.borrow().clone() else {
+            if let Some(id) = lease.take() {
+                client.lease_revoke(&LeaseRevokeRequest { id }).await?;
+            }
+            return changed.await;
+        };
+        let id = match *lease {
+            Some(id) => id,
+            None => *lease.insert(client.lease_grant(&LeaseGrantRequest { ttl: TTL_S, id: 0 }).await?.id),
+        };
+        let (key, value) = (self.key.clone(), reason.into_bytes().into());
+        client.put(&PutRequest { key, value, lease: id, ..PutRequest::default() }).await?;
+        let expired = async {
+            let mut keep_alive = client.keep_alive(id);
+            while keep_alive.next().await?.is_some() {}
+            Ok(())
+        };
+        or(changed, expired).await
+    }
+}

@@ -1,0 +1,270 @@
+//! Go's formats for quoted text, durations, sizes and numbers, which users of etcdctl know.
+
+use std::{fmt::Write as _, process::ExitStatus, time::Duration};
+
+pub(crate) use solder_client::client::reason;
+
+/// Go's short escapes: the letters after the backslash, and the bytes that they stand for.
+const ESCAPE_LETTERS: &[u8; 9] = b"abfnrtv\\\"";
+const ESCAPED_BYTES: &[u8; 9] = b"\x07\x08\x0c\n\r\t\x0b\\\"";
+
+/// `%q`: text in double quotes, with escapes for characters that cannot be printed.
+pub(crate) fn quote(bytes: &[u8]) -> String {
+    let mut out = String::from('"');
+    for chunk in bytes.utf8_chunks() {
+        chunk.valid().chars().for_each(|char| quote_char(&mut out, char));
+        for byte in chunk.invalid() {
+            let _ = write!(out, "\\x{byte:02x}");
+        }
+    }
+    out.push('"');
+    out
+}
+
+fn quote_char(out: &mut String, char: char) {
+    if let Some(index) = ESCAPED_BYTES.iter().position(|byte| char::from(*byte) == char) {
+        return out.extend(['\\', ESCAPE_LETTERS[index].into()]);
+    }
+    let _ = match char {
+        '\0'..' ' | '\x7f' => write!(out, "\\x{:02x}", u32::from(char)),
+        _ if is_printable(char) => write!(out, "{char}"),
+        '\0'..='\u{ffff}' => write!(out, "\\u{:04x}", u32::from(char)),
+        _ => write!(out, "\\U{:08x}", u32::from(char)),
+    };
+}
+
+/// Uses `escape_debug`, which escapes unprintable characters. It also escapes a combining mark at the start of a
+/// string, so the character is tested after a letter.
+fn is_printable(char: char) -> bool {
+    char == '\'' || (' '..='~').contains(&char) || format!("a{char}").escape_debug().nth(1) == Some(char)
+}
+
+/// Parses a text in double quotes or back quotes at the start of `input`. Returns it without quotes and escapes, and
+/// the rest.
+pub(crate) fn unquote(input: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    if let Some(raw) = input.strip_prefix(b"`") {
+        let end = raw.iter().position(|byte| *byte == b'`')?;
+        return Some((raw[..end].to_vec(), &raw[end + 1..]));
+    }
+    let mut rest = input.strip_prefix(b"\"")?;
+    let mut text = Vec::new();
+    loop {
+        rest = match rest {
+            [b'"', after @ ..] => return Some((text, after)),
+            [b'\\', escape @ ..] => unescape(escape, &mut text)?,
+            [b'\n', ..] | [] => return None,
+            [byte, after @ ..] => {
+                text.push(*byte);
+                after
+            }
+        };
+    }
+}
+
+/// Parses an escape after its backslash.
+fn unescape<'a>(escape: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
+    let (first, rest) = escape.split_first()?;
+    let (byte, rest) = match first {
+        b'x' => digits(rest, 2, 16)?,
+        b'0'..=b'7' => digits(escape, 3, 8)?,
+        b'u' | b'U' => {
+            let (code, rest) = digits(rest, if *first == b'u' { 4 } else { 8 }, 16)?;
+            text.extend_from_slice(char::from_u32(code)?.encode_utf8(&mut [0; 4]).as_bytes());
+            return Some(rest);
+        }
+        _ => (ESCAPED_BYTES[ESCAPE_LETTERS.iter().position(|letter| letter == first)?].into(), rest),
+    };
+    text.push(u8::try_from(byte).ok()?);
+    Some(rest)
+}
+
+fn digits(input: &[u8], count: usize, radix: u32) -> Option<(u32, &[u8])> {
+    let (digits, rest) = input.split_at_checked(count)?;
+    let all = digits.iter().all(|digit| char::from(*digit).is_digit(radix));
+    let text = str::from_utf8(digits).ok().filter(|_| all)?;
+    Some((u32::from_str_radix(text, radix).ok()?, rest))
+}
+
+/// `--hex`: every byte as `\x6b`.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
+}
+
+/// `1.5s`, `923.802µs`, `1m0.5s`.
+pub(crate) fn duration(duration: Duration) -> String {
+    let nanos = duration.as_nanos();
+    let small = |unit: u128, name| format!("{}{name}", fraction(nanos, unit));
+    match nanos {
+        0 => "0s".into(),
+        1..1_000 => format!("{nanos}ns"),
+        1_000..1_000_000 => small(1_000, "µs"),
+        1_000_000..1_000_000_000 => small(1_000_000, "ms"),
+        _ => {
+            let (hours, minutes) = (duration.as_secs() / 3600, duration.as_secs() / 60);
+            let seconds = fraction(nanos % 60_000_000_000, 1_000_000_000);
+            match (hours, minutes) {
+                (0, 0) => format!("{seconds}s"),
+                (0, _) => format!("{minutes}m{seconds}s"),
+                _ => format!("{hours}h{}m{seconds}s", minutes % 60),
+            }
+        }
+    }
+}
+
+/// A quotient without trailing zeros.
+fn fraction(nanos: u128, unit: u128) -> String {
+    let width = unit.ilog10() as usize;
+    let text = format!("{}.{:0width$}", nanos / unit, nanos % unit);
+    text.trim_end_matches('0').trim_end_matches('.').to_string()
+}
+
+/// `20 kB`, `1.5 MB`: units of 1000, with one decimal below ten.
+pub(crate) fn size(bytes: u64) -> String {
+    const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
+    if bytes < 10 {
+        return format!("{bytes} B");
+    }
+    let power = bytes.ilog(1000);
+    let unit_bytes = 1000u128.pow(power);
+    let tenths = (u128::from(bytes) * 10 + unit_bytes / 2) / unit_bytes;
+    let unit = UNITS[power as usize];
+    match tenths {
+        0..100 => format!("{}.{} {unit}", tenths / 10, tenths % 10),
+        // Halves are rounded to even.
+        _ => format!("{} {unit}", (tenths + 4 + tenths / 10 % 2) / 10),
+    }
+}
+
+/// Describes how a process exited.
+pub(crate) fn exit(status: ExitStatus) -> String {
+    match status.code() {
+        Some(code) => format!("exit status {code}"),
+        None => status.to_string(),
+    }
+}
+
+/// Parses an integer. The error has etcdctl's wording.
+pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
+    i64::from_str_radix(text, radix).map_err(|error| complaint("ParseInt", text, error.kind()))
+}
+
+pub(crate) fn parse_uint(text: &str, radix: u32) -> Result<u64, String> {
+    let signed = text.starts_with('+');
+    let number =
+        u64::from_str_radix(text, radix).map_err(|error| complaint("ParseUint", text, error.kind()))?;
+    if signed { Err(complaint("ParseUint", text, &std::num::IntErrorKind::InvalidDigit)) } else { Ok(number) }
+}
+
+fn complaint(function: &str, text: &str, kind: &std::num::IntErrorKind) -> String {
+    use std::num::IntErrorKind::{NegOverflow, PosOverflow};
+    let what = match kind {
+        PosOverflow | NegOverflow => "value out of range",
+        _ => "invalid syntax",
+    };
+    format!("strconv.{function}: parsing {}: {what}", quote(text.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quoted_as_go_does() {
+        let cases: [(&[u8], &str); 8] = [
+            (b"", r#""""#),
+            (b"\xff\x01\n\"\\\xc3\xa9\t", r#""\xff\x01\n\"\\é\t""#),
+            (b"\x07\x08\x0c\r\x0b\x7f\0'", r#""\a\b\f\r\v\x7f\x00'""#),
+            ("a\u{a0}\u{200b}\u{1f600}".as_bytes(), "\"a\\u00a0\\u200b\u{1f600}\""),
+            ("e\u{301} 日本".as_bytes(), "\"e\u{301} 日本\""),
+            ("\u{e0001}".as_bytes(), r#""\U000e0001""#),
+            (b"\xe3\x81", r#""\xe3\x81""#),
+            ("\u{fffd}".as_bytes(), "\"\u{fffd}\""),
+        ];
+        for (bytes, text) in cases {
+            assert_eq!(quote(bytes), text);
+        }
+        assert_eq!(hex(b"k\0\xff"), r"\x6b\x00\xff");
+    }
+
+    #[test]
+    fn unquoted_as_go_does() {
+        let read = |text: &'static str| {
+            unquote(text.as_bytes()).map(|(text, rest)| (text, rest.escape_ascii().to_string()))
+        };
+        assert_eq!(read(r#""a\"b" rest"#), Some((b"a\"b".to_vec(), " rest".into())));
+        assert_eq!(
+            read(r#""\xff\101\u00e9\U0001F600\t""#),
+            Some((b"\xffA\xc3\xa9\xf0\x9f\x98\x80\t".to_vec(), "".into()))
+        );
+        assert_eq!(read(r"`a\n`)"), Some((br"a\n".to_vec(), ")".into())));
+        let wrong = [
+            "a",
+            "\"a",
+            "`a",
+            r#""\q""#,
+            r#""\'""#,
+            r#""\400""#,
+            r#""\x4""#,
+            r#""\ud800""#,
+            r#""\"#,
+            "",
+            r#""\x+1""#,
+        ];
+        for wrong in wrong {
+            assert_eq!(read(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn durations_as_go_prints_them() {
+        let cases = [
+            ("0s", 0),
+            ("7ns", 7),
+            ("923.802µs", 923_802),
+            ("2.26ms", 2_260_000),
+            ("5.002577216s", 5_002_577_216),
+            ("1m1.5s", 61_500_000_000),
+            ("1h0m0s", 3_600_000_000_000),
+            ("25h1m30s", 90_090_000_000_000),
+        ];
+        for (text, nanos) in cases {
+            assert_eq!(duration(Duration::from_nanos(nanos)), text);
+        }
+    }
+
+    #[test]
+    fn sizes_as_etcdctl_prints_them() {
+        let cases = [
+            (0, "0 B"),
+            (9, "9 B"),
+            (10, "10 B"),
+            (999, "999 B"),
+            (1000, "1.0 kB"),
+            (9949, "9.9 kB"),
+            (9950, "10 kB"),
+            (20480, "20 kB"),
+            (20_500, "20 kB"),
+            (21_500, "22 kB"),
+            (21_449, "21 kB"),
+            (36864, "37 kB"),
+            (1_500_000, "1.5 MB"),
+            (u64::MAX, "18 EB"),
+        ];
+        for (bytes, text) in cases {
+            assert_eq!(size(bytes), text);
+        }
+    }
+
+    #[test]
+    fn complaints_about_numbers() {
+        assert_eq!(parse_int("-7f", 16), Ok(-127));
+        assert_eq!(parse_int("zz", 16).unwrap_err(), r#"strconv.ParseInt: parsing "zz": invalid syntax"#);
+        let large = "9223372036854775808";
+        assert_eq!(
+            parse_int(large, 10).unwrap_err(),
+            format!("strconv.ParseInt: parsing \"{large}\": value out of range")
+        );
+        assert_eq!(parse_uint("ffffffffffffffff", 16), Ok(u64::MAX));
+        assert_eq!(parse_uint("+1", 16).unwrap_err(), r#"strconv.ParseUint: parsing "+1": invalid syntax"#);
+    }
+}

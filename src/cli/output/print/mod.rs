@@ -1,0 +1,171 @@
+//! Formats responses, with one module for each of etcdctl's output formats. The output matches etcdctl's exactly.
+//!
+//! This module only produces bytes. It sends no requests, parses no flags and does not write to standard output.
+
+mod fields;
+mod json;
+mod rows;
+mod simple;
+mod table;
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+pub(crate) use self::rows::Row;
+use crate::{
+    commands::cluster::targets::NoAnswer,
+    support::failure::{Failure, Status},
+};
+use solder_client::rpc;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Format {
+    Simple,
+    Json,
+    Table,
+    Fields,
+}
+
+/// Was this member reported as unreachable?
+fn is_unreached(known: &rpc::ClusterRolesResponse, id: u64) -> bool {
+    known.unreached.iter().any(|unreached| unreached.id == id)
+}
+
+/// The role of one member.
+fn role_of(roles: &[rpc::MemberRole], id: u64) -> rpc::MemberRole {
+    roles.iter().find(|role| role.id == id).cloned().unwrap_or_default()
+}
+
+/// How responses are formatted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Style {
+    pub(crate) format: Format,
+    pub(crate) hex: bool,
+    /// Print values without their keys. Applies only to `Simple`.
+    pub(crate) value_only: bool,
+}
+
+/// A response that can be printed in more than one format.
+pub(crate) enum Answer<'a> {
+    Get(&'a rpc::RangeResponse),
+    Put(&'a rpc::PutResponse),
+    Delete(&'a rpc::DeleteRangeResponse),
+    Txn(&'a rpc::TxnResponse),
+    Watch(&'a rpc::WatchResponse),
+    Grant(&'a rpc::LeaseGrantResponse),
+    /// The lease ID and the response.
+    Revoke(i64, &'a rpc::LeaseRevokeResponse),
+    KeepAlive(&'a rpc::LeaseKeepAliveResponse),
+    TimeToLive {
+        response: &'a rpc::LeaseTimeToLiveResponse,
+        keys: bool,
+    },
+    Leases(&'a rpc::LeaseLeasesResponse),
+    Alarms(&'a rpc::AlarmResponse),
+    /// The members, their roles and their replication positions. Roles and positions are empty in etcdctl mode.
+    Members(&'a rpc::MemberListResponse, &'a rpc::ClusterRolesResponse, &'a [rpc::MemberPosition]),
+    MemberChanged {
+        id: u64,
+        /// For example "removed from".
+        done: &'static str,
+        added: Option<&'a rpc::Member>,
+        header: &'a Option<rpc::ResponseHeader>,
+        members: &'a Vec<rpc::Member>,
+    },
+    /// The member ID and the response.
+    KeyRenewed(u64, &'a rpc::MemberRenewKeyResponse),
+    ClusterSettings(&'a rpc::ClusterSettingsResponse),
+    Invited(&'a rpc::InviteResponse),
+    Invites(&'a rpc::InviteListResponse),
+    AccessMade(&'a rpc::AccessNewResponse),
+    Accesses(&'a rpc::AccessListResponse),
+    AuthStatus(&'a rpc::AuthStatusResponse),
+    Users(&'a rpc::AuthUserListResponse),
+    /// The user name and the response.
+    User(&'a str, &'a rpc::AuthUserGetResponse),
+    Roles(&'a rpc::AuthRoleListResponse),
+    /// The role name and the response.
+    Role(&'a str, &'a rpc::AuthRoleGetResponse),
+    /// The confirmation message and the response for a change to users or roles.
+    AuthChanged(&'a str, &'a rpc::AuthChangeResponse),
+    Health(&'a [Health]),
+    Status(&'a [(String, rpc::StatusResponse)]),
+    Hashes(&'a [(String, rpc::HashKVResponse)]),
+    Snapshot(&'a Snapshot),
+    LeaderMoved {
+        from: u64,
+        to: u64,
+    },
+}
+
+impl Answer<'_> {
+    /// Wraps the response to one operation of a transaction, so that it prints like the standalone command.
+    fn of_operation(response: &rpc::ResponseOp) -> Option<Answer<'_>> {
+        match response {
+            rpc::ResponseOp::Range(response) => Some(Answer::Get(response)),
+            rpc::ResponseOp::Put(response) => Some(Answer::Put(response)),
+            rpc::ResponseOp::DeleteRange(response) => Some(Answer::Delete(response)),
+            rpc::ResponseOp::Txn(response) => Some(Answer::Txn(response)),
+            rpc::ResponseOp::None => None,
+        }
+    }
+}
+
+/// The health of an endpoint.
+#[derive(Default)]
+pub(crate) struct Health {
+    pub(crate) endpoint: String,
+    pub(crate) took: Duration,
+    /// Why the endpoint is not known to be healthy: it returned an error, did not respond, or was not queried.
+    pub(crate) trouble: Option<NoAnswer<String>>,
+}
+
+impl Health {
+    /// The error message, or an empty string for a healthy endpoint.
+    fn error(&self) -> String {
+        match &self.trouble {
+            Some(NoAnswer::Failed(why) | NoAnswer::NotAsked(why) | NoAnswer::Down(why)) => why.clone(),
+            None => String::new(),
+        }
+    }
+}
+
+/// The summary of a snapshot.
+pub(crate) struct Snapshot {
+    pub(crate) hash: u32,
+    pub(crate) revision: i64,
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Format {
+    /// The error of a command that has no output in this format.
+    pub(crate) fn unsupported(self) -> Failure {
+        let known = self.to_possible_value().expect("no format is left out");
+        Failure::new(Status::BadFeature, format_args!("{} not supported as output format", known.get_name()))
+    }
+}
+
+impl Style {
+    /// Formats a response. Fails if the format does not support this kind of response.
+    pub(crate) fn render(&self, answer: &Answer<'_>) -> Result<Vec<u8>, Failure> {
+        let mut out = Vec::new();
+        let known = match self.format {
+            Format::Simple => simple::print(answer, self, &mut out),
+            Format::Json => return Ok((json::text(answer, self) + "\n").into_bytes()),
+            Format::Table => table::print(answer, &mut out),
+            Format::Fields => fields::print(answer, &mut out),
+        };
+        if known { Ok(out) } else { Err(self.format.unsupported()) }
+    }
+}
+
+/// Appends a formatted line.
+macro_rules! line {
+    ($out:expr, $($arg:tt)*) => {{
+        $out.extend_from_slice(format!($($arg)*).as_bytes());
+        $out.push(b'\n');
+    }};
+}
+use line;

@@ -1,0 +1,170 @@
+//! The default `simple` output format: plain text, with each key and value on its own line.
+
+use solder_base::types::KeyRange;
+use solder_client::rpc::{
+    AlarmMember, AuthRoleListResponse, AuthUserListResponse, EventType, KeyValue, LeaseTimeToLiveResponse,
+    Permission, PermissionType,
+};
+
+use super::{Answer, Style, line, rows};
+use crate::output::go;
+
+pub(super) fn print(answer: &Answer<'_>, style: &Style, out: &mut Vec<u8>) -> bool {
+    match answer {
+        Answer::Get(response) => response.kvs.iter().for_each(|kv| key_value(kv, style, out)),
+        Answer::Put(response) => {
+            line!(out, "OK");
+            response.prev_kv.iter().for_each(|kv| key_value(kv, style, out));
+        }
+        Answer::Delete(response) => {
+            line!(out, "{}", response.deleted);
+            response.prev_kvs.iter().for_each(|kv| key_value(kv, style, out));
+        }
+        Answer::Txn(response) => {
+            line!(out, "{}", if response.succeeded { "SUCCESS" } else { "FAILURE" });
+            for operation in &response.responses {
+                line!(out, "");
+                if let Some(answer) = Answer::of_operation(operation) {
+                    print(&answer, style, out);
+                }
+            }
+        }
+        Answer::Watch(response) => {
+            for event in &response.events {
+                line!(out, "{}", event_name(event.kind));
+                event.prev_kv.iter().for_each(|kv| key_value(kv, style, out));
+                event.kv.iter().for_each(|kv| key_value(kv, style, out));
+            }
+        }
+        Answer::Grant(response) => {
+            line!(out, "lease {:016x} granted with TTL({}s)", response.id, response.ttl);
+        }
+        Answer::Revoke(id, _) => line!(out, "lease {id:016x} revoked"),
+        Answer::KeepAlive(response) => {
+            line!(out, "lease {:016x} keepalived with TTL({})", response.id, response.ttl);
+        }
+        Answer::TimeToLive { response, keys } => time_to_live(response, *keys, out),
+        Answer::Leases(response) => {
+            line!(out, "found {} leases", response.leases.len());
+            response.leases.iter().for_each(|lease| line!(out, "{:016x}", lease.id));
+        }
+        Answer::Alarms(response) => {
+            response.alarms.iter().for_each(|alarm| line!(out, "{}", alarm_text(alarm)))
+        }
+        Answer::LeaderMoved { from, to } => line!(out, "Leadership transferred from {from:x} to {to:x}"),
+        Answer::MemberChanged { id, done, header, .. } => {
+            let cluster = header.as_ref().map_or(0, |header| header.cluster_id);
+            line!(out, "Member {id:16x} {done} cluster {cluster:16x}");
+        }
+        Answer::Health(all) => {
+            for health in all.iter().filter(|health| health.trouble.is_none()) {
+                let took = go::duration(health.took);
+                line!(out, "{} is healthy: successfully committed proposal: took = {took}", health.endpoint);
+            }
+        }
+        Answer::ClusterSettings(settings) => {
+            for (name, _, shown) in rows::settings(settings) {
+                line!(out, "{} {shown}", name.to_lowercase().replace(' ', "-"));
+            }
+        }
+        Answer::KeyRenewed(id, renewed) => {
+            line!(out, "Member {id:16x} has a new key: SHA-256 {}", renewed.key);
+        }
+        Answer::Invited(invited) => line!(out, "{}", invited.url),
+        Answer::AccessMade(made) => line!(out, "{}", made.url),
+        Answer::AuthStatus(response) => {
+            line!(out, "Authentication Status: {}", response.enabled);
+            line!(out, "AuthRevision: {}", response.auth_revision);
+        }
+        Answer::Users(AuthUserListResponse { users: names, .. })
+        | Answer::Roles(AuthRoleListResponse { roles: names, .. }) => {
+            names.iter().for_each(|name| line!(out, "{name}"));
+        }
+        Answer::User(name, response) => {
+            line!(out, "User: {name}");
+            line!(out, "Roles:{}", response.roles.iter().map(|role| format!(" {role}")).collect::<String>());
+        }
+        Answer::Role(name, response) => role(name, &response.perm, out),
+        Answer::AuthChanged(line, _) => line!(out, "{line}"),
+        Answer::Accesses(_)
+        | Answer::Invites(_)
+        | Answer::Members(..)
+        | Answer::Status(_)
+        | Answer::Hashes(_)
+        | Answer::Snapshot(_) => {
+            let Some((_, rows)) = rows::rows(answer) else { return false };
+            rows.iter().for_each(|row| line!(out, "{}", row.join(", ")));
+        }
+    }
+    true
+}
+
+fn time_to_live(response: &LeaseTimeToLiveResponse, keys: bool, out: &mut Vec<u8>) {
+    let (id, granted, left) = (response.id, response.granted_ttl, response.ttl);
+    if granted == 0 && left == -1 {
+        return line!(out, "lease {id:016x} already expired");
+    }
+    out.extend(format!("lease {id:016x} granted with TTL({granted}s), remaining({left}s)").as_bytes());
+    if keys {
+        out.extend(b", attached keys([");
+        out.extend(response.keys.iter().map(|key| &key[..]).collect::<Vec<_>>().join(&b" "[..]));
+        out.extend(b"])");
+    }
+    out.push(b'\n');
+}
+
+fn key_value(kv: &KeyValue, style: &Style, out: &mut Vec<u8>) {
+    let mut text = |bytes: &[u8]| {
+        if style.hex {
+            out.extend(go::hex(bytes).as_bytes())
+        } else {
+            out.extend(bytes)
+        }
+        out.push(b'\n');
+    };
+    if !style.value_only {
+        text(&kv.key);
+    }
+    text(&kv.value);
+}
+
+fn role(name: &str, permissions: &[Permission], out: &mut Vec<u8>) {
+    line!(out, "Role {name}");
+    for (title, other) in [("Read", PermissionType::Write), ("Write", PermissionType::Read)] {
+        line!(out, "KV {title}:");
+        let shown = permissions.iter().filter(|permission| permission.perm_type != other);
+        shown.for_each(|permission| line!(out, "\t{}", range(permission)));
+    }
+}
+
+fn range(permission: &Permission) -> String {
+    let [key, end] = [&permission.key, &permission.range_end].map(|bytes| String::from_utf8_lossy(bytes));
+    let is_prefix = KeyRange::prefix(&permission.key).range_end == permission.range_end;
+    let prefix = if is_prefix { format!(" (prefix {key})") } else { String::new() };
+    match &*end {
+        "" => key.into_owned(),
+        "\0" => format!("[{key}, <open ended>"),
+        end => format!("[{key}, {end}){prefix}"),
+    }
+}
+
+pub(super) fn event_name(kind: EventType) -> String {
+    match kind {
+        EventType::Unknown(number) => number.to_string(),
+        kind => kind.name().unwrap_or_default().to_string(),
+    }
+}
+
+/// Formats an alarm in protobuf's text format, including the trailing space.
+fn alarm_text(member: &AlarmMember) -> String {
+    let mut text = String::new();
+    if member.member_id != 0 {
+        text += &format!("memberID:{} ", member.member_id);
+    }
+    match member.alarm.name() {
+        Some("NONE") => {}
+        Some(name) => text += &format!("alarm:{name} "),
+        None => text += &format!("alarm:{:?} ", member.alarm),
+    }
+    text
+}

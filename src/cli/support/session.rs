@@ -1,0 +1,355 @@
+//! The common part of all client commands: global flags, a client, and output.
+
+use std::{
+    ffi::OsString,
+    net::{SocketAddr, TcpStream},
+    os::unix::ffi::OsStrExt as _,
+    path::{Path, PathBuf},
+    str::FromStr,
+    sync::Arc,
+    time::Duration,
+};
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use clap::{Args, ValueEnum as _};
+use solder_base::{
+    input,
+    system::{is_own_address, served},
+    tls::{self, Trust},
+    types::{Bytes, KeyRange},
+};
+use solder_client::{
+    client::{Client, ClientError, Endpoint, Keepalive, Options, Security},
+    rpc::{MemberListResponse, RangeRequest, RangeResponse},
+};
+use solder_node::member::AccessUrl;
+
+use super::{
+    failure::{Failure, Status, is_unanswered},
+    values,
+};
+use crate::{
+    commands::cluster::{
+        login::{self, Login},
+        users,
+    },
+    output::{
+        Output, go,
+        print::{Answer, Format, Style},
+    },
+};
+
+const HEADING: &str = "Client options";
+
+/// etcdctl's global flags. No argument of a command may have the name of one of these fields: it would replace the flag's value.
+#[derive(Args)]
+pub(crate) struct Globals {
+    /// Client addresses of members, tried in turn [default: 127.0.0.1:2379, or where this board's server listens].
+    #[arg(long, global = true, env = "SOLDER_ENDPOINTS", help_heading = HEADING)]
+    endpoints: Vec<Endpoints>,
+    /// Certificate of the CA whose servers are trusted, for https.
+    #[arg(long, global = true, env = "SOLDER_CACERT", value_name = "FILE", help_heading = HEADING)]
+    cacert: Option<PathBuf>,
+    /// This client's certificate, for servers that ask for one.
+    #[arg(long = "cert", global = true, env = "SOLDER_CERT", value_name = "FILE", requires = "tls_key", help_heading = HEADING)]
+    tls_cert: Option<PathBuf>,
+    /// The certificate's key.
+    #[arg(long = "key", global = true, env = "SOLDER_KEY", value_name = "FILE", requires = "tls_cert", help_heading = HEADING)]
+    tls_key: Option<PathBuf>,
+    /// Accept any server: anyone in between can read and change everything.
+    #[arg(long, global = true, env = "SOLDER_INSECURE_SKIP_TLS_VERIFY", help_heading = HEADING)]
+    #[arg(value_parser = values::switch)]
+    insecure_skip_tls_verify: bool,
+    /// Name and password of a user, or name and secret of an access. The password is asked for if it is not given.
+    #[arg(long = "user", global = true, env = "SOLDER_USER", value_name = "NAME:PASSWORD", hide_env_values = true, help_heading = HEADING)]
+    credential: Option<String>,
+    /// The password, if --user has none.
+    #[arg(long, global = true, env = "SOLDER_PASSWORD", value_name = "PASSWORD", hide_env_values = true, help_heading = HEADING)]
+    #[arg(requires = "credential")]
+    password: Option<String>,
+    /// simple, json, table or fields.
+    #[arg(
+        short,
+        long,
+        global = true,
+        env = "SOLDER_WRITE_OUT",
+        default_value = "simple",
+        value_name = "FORMAT"
+    )]
+    #[arg(help_heading = HEADING)]
+    write_out: String,
+    /// Print keys and values as hexadecimal.
+    #[arg(long, global = true, env = "SOLDER_HEX", value_parser = values::switch, help_heading = HEADING)]
+    hex: bool,
+    /// Longest time for a response, without the time to connect.
+    #[arg(long, global = true, env = "SOLDER_COMMAND_TIMEOUT", default_value = "5s", value_name = "TIME")]
+    #[arg(value_parser = values::some_time, help_heading = HEADING)]
+    command_timeout: Duration,
+    /// Longest time to connect to one endpoint.
+    #[arg(long, global = true, env = "SOLDER_DIAL_TIMEOUT", default_value = "2s", value_name = "TIME")]
+    #[arg(value_parser = values::some_time, help_heading = HEADING)]
+    dial_timeout: Duration,
+    /// Silence after which a watch checks that the server is still there.
+    #[arg(long, global = true, env = "SOLDER_KEEPALIVE_TIME", default_value = "2s", value_name = "TIME")]
+    #[arg(value_parser = values::time, help_heading = HEADING)]
+    keepalive_time: Duration,
+    /// Time after which a server that does not answer this check counts as lost.
+    #[arg(long, global = true, env = "SOLDER_KEEPALIVE_TIMEOUT", default_value = "6s", value_name = "TIME")]
+    #[arg(value_parser = values::time, help_heading = HEADING)]
+    keepalive_timeout: Duration,
+}
+
+/// The value of one endpoints flag or variable: a list of addresses, or an access URL. Errors in an access URL are
+/// reported later, because clap would print the value, which contains a secret.
+#[derive(Clone)]
+pub(crate) struct Endpoints(pub(crate) Result<Vec<Endpoint>, String>);
+
+impl FromStr for Endpoints {
+    type Err = String;
+
+    fn from_str(list: &str) -> Result<Endpoints, String> {
+        if list.contains("/access/") || list.contains('#') {
+            return Ok(Endpoints(AccessUrl::parse(list).and_then(|url| login::endpoints(&url))));
+        }
+        let endpoints: Vec<Endpoint> = input::words(list).map(str::parse).collect::<Result<_, _>>()?;
+        if endpoints.is_empty() {
+            Err("it names no endpoint: write host:port or http://host:port".to_owned())
+        } else {
+            Ok(Endpoints(Ok(endpoints)))
+        }
+    }
+}
+
+impl Globals {
+    /// Builds the client options for these endpoints from the timeout flags.
+    pub(crate) fn options(&self, endpoints: Vec<Endpoint>) -> Options {
+        Options {
+            dial_timeout: self.dial_timeout,
+            command_timeout: self.command_timeout,
+            keepalive: Keepalive { time: self.keepalive_time, timeout: self.keepalive_timeout },
+            ..Options::new(endpoints)
+        }
+    }
+
+    /// Returns the endpoints from `--endpoints`. HTTPS endpoints use the TLS flags, or else the saved login.
+    fn secured(&self, login: Option<Login>) -> Result<Vec<Endpoint>, Failure> {
+        let given: Result<Vec<_>, _> = self.endpoints.iter().map(|list| list.0.clone()).collect();
+        let endpoints = given.map_err(Failure::bad_arguments)?.concat();
+        if !endpoints.iter().any(Endpoint::lacks_security) {
+            return Ok(endpoints);
+        }
+        let security = match (self.trust()?, login) {
+            (Some(trust), _) => self.security(&trust, None),
+            (None, Some(login)) => login.security(),
+            (None, None) => return Ok(endpoints),
+        };
+        let security = Arc::new(security?);
+        let secured = |endpoint: Endpoint| {
+            if endpoint.lacks_security() { endpoint.secured(&security) } else { endpoint }
+        };
+        Ok(endpoints.into_iter().map(secured).collect())
+    }
+
+    /// Builds the `Authorization` header for `--user`. Prompts for the password if none was given.
+    fn authorization(&self) -> Result<Option<String>, Failure> {
+        let user = self.credential.as_deref().map(|user| users::credential(user, self.password.as_deref()));
+        Ok(user.transpose()?.map(|user| format!("Basic {}", BASE64_STANDARD.encode(user))))
+    }
+
+    /// Builds the TLS settings. `own` is a client certificate and key that override `--cert` and `--key`.
+    pub(crate) fn security(&self, trust: &Trust, own: Option<(&Path, &Path)>) -> Result<Security, String> {
+        let own = own.or(self.tls_cert.as_deref().zip(self.tls_key.as_deref()));
+        let own = own.map(|(cert, key)| Ok::<_, String>((tls::certificates(cert)?, tls::key(key)?)));
+        Security::new(trust, own.transpose()?, None)
+    }
+
+    pub(crate) fn trust(&self) -> Result<Option<Trust>, Failure> {
+        match &self.cacert {
+            _ if self.insecure_skip_tls_verify => Ok(Some(Trust::Any)),
+            Some(path) => {
+                tls::certificates(path).map(|all| Some(Trust::Authorities(all))).map_err(Failure::error)
+            }
+            None => Ok(None),
+        }
+    }
+}
+
+pub(crate) struct Session {
+    /// The saved `solder login`, if the endpoints come from it.
+    login: Option<Login>,
+    pub(crate) client: Client,
+    pub(crate) style: Style,
+    pub(crate) globals: Globals,
+    /// etcdctl mode: the binary was invoked as `etcdctl`, so commands send, print and accept only what etcdctl does.
+    pub(crate) as_etcdctl: bool,
+}
+
+impl Session {
+    /// Chooses the endpoints and creates the client. If `asks_server`, fails when it is unclear which server to use.
+    pub(crate) fn new(globals: Globals, asks_server: bool, as_etcdctl: bool) -> Result<Session, Failure> {
+        let format = Format::from_str(input::bare(&globals.write_out), true).map_err(|_| {
+            let what = "unsupported output format: write simple, json, table or fields";
+            Failure::new(Status::BadFeature, what)
+        })?;
+        let found = if asks_server { Login::find()? } else { None };
+        let (endpoints, login) = match found {
+            found if !globals.endpoints.is_empty() => (globals.secured(found)?, None),
+            Some(found) => (found.endpoints()?, Some(found)),
+            None if asks_server => (vec![own_server()?], None),
+            None => (vec![endpoint(served::USUAL)?], None),
+        };
+        let authorization = if asks_server { globals.authorization()? } else { None };
+        Ok(Session {
+            login,
+            client: Client::new(Options { authorization, ..globals.options(endpoints) }),
+            style: Style { format, hex: globals.hex, value_only: false },
+            as_etcdctl,
+            globals,
+        })
+    }
+
+    /// Adds TLS settings to endpoints that members have published. Reuses this client's TLS settings if it has any, and
+    /// otherwise uses the access token of the local board.
+    pub(crate) async fn reachable(&self, endpoints: Vec<Endpoint>) -> Vec<Endpoint> {
+        if !endpoints.iter().any(Endpoint::is_tls) {
+            return endpoints;
+        }
+        let told = self.endpoints().iter().find_map(Endpoint::shared_security);
+        let security = match told {
+            Some(security) => Some(security),
+            None => self.client.access_own().await.ok().and_then(|own| {
+                let url = AccessUrl::parse(&own.url).ok()?;
+                login::security(&url).ok().map(Arc::new)
+            }),
+        };
+        match security {
+            Some(security) => endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect(),
+            None => endpoints,
+        }
+    }
+
+    pub(crate) fn endpoints(&self) -> &[Endpoint] {
+        &self.client.options().endpoints
+    }
+
+    /// The endpoints separated by spaces, for messages.
+    pub(crate) fn endpoint_list(&self) -> String {
+        self.endpoints().iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Whether the endpoints come from `solder login`, in which case any of them is acceptable.
+    pub(crate) fn has_login(&self) -> bool {
+        self.login.is_some()
+    }
+
+    /// Lists the members. Without a leader, returns the responding board's local view and prints a warning.
+    pub(crate) async fn members(&self) -> Result<MemberListResponse, ClientError> {
+        let (list, is_own_view) = self.client.members().await?;
+        if is_own_view {
+            self.tell_own_view("members").await;
+        }
+        Ok(list)
+    }
+
+    /// Adds a hint to a connection error if the endpoints come from `solder login`. The login may be long forgotten, or
+    /// this machine may itself be a board.
+    pub(crate) fn tell_of_login(&self, mut failure: Failure) -> Failure {
+        if let Some(line) =
+            failure.line.as_mut().filter(|line| self.login.is_some() && line.contains("cannot connect"))
+        {
+            line.push_str(" (the boards are those of `solder login`; `solder logout` forgets them, --endpoints names others)");
+        }
+        failure
+    }
+
+    /// Reads a range. Without a leader, falls back to a serializable read and prints a warning.
+    pub(crate) async fn range(&self, range: KeyRange, what: &str) -> Result<RangeResponse, Failure> {
+        let request = RangeRequest { key: range.key, range_end: range.range_end, ..RangeRequest::default() };
+        match self.client.range(&request).await {
+            Err(error) if is_unanswered(&error) => {
+                let last_known = self.client.range(&RangeRequest { serializable: true, ..request }).await;
+                let last_known = last_known.map_err(|_| error)?;
+                self.tell_own_view(what).await;
+                Ok(last_known)
+            }
+            answer => Ok(answer?),
+        }
+    }
+
+    /// Updates the saved login's list of boards. Call this after a successful command.
+    pub(crate) async fn refresh_login(&self) {
+        if let Some(login) = self.login.clone() {
+            login.refresh(&self.client).await;
+        }
+    }
+
+    /// Runs a command. If it fails because the cluster did not respond or lacks voters, queries the endpoints and
+    /// appends the diagnosis to the error.
+    pub(crate) async fn explained(
+        &self,
+        command: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
+        let failure = match command.await {
+            Err(failure) if failure.is_unanswered => failure,
+            done => return done,
+        };
+        let missing = if failure.lacks_voters() { self.client.missing_voters().await } else { None };
+        let why = match missing {
+            None => self.client.why().await.or_else(|| failure.early()),
+            missing => missing,
+        };
+        Err(match why {
+            Some(why) => failure.because(&why),
+            None => failure,
+        })
+    }
+
+    /// Warns that the output is only one board's view, and why.
+    pub(crate) async fn tell_own_view(&self, what: &str) {
+        let why = self.client.why().await.unwrap_or_else(|| "the cluster did not answer in time".to_owned());
+        tell!("Warning: these are the {what} as this board itself knows them, which may be old: {why}");
+    }
+
+    /// Prints a response and flushes standard output.
+    pub(crate) fn print(&self, answer: &Answer<'_>) -> Result<(), Failure> {
+        Output::new().bytes(&self.style.render(answer)?);
+        Ok(())
+    }
+
+    /// Formats a key or value as a line, in hexadecimal with `--hex`.
+    pub(crate) fn text(&self, bytes: &[u8]) -> Vec<u8> {
+        let mut line = if self.style.hex { go::hex(bytes).into_bytes() } else { bytes.to_vec() };
+        line.push(b'\n');
+        line
+    }
+}
+
+/// Finds the server on this board, which may listen on a non-default address or port.
+fn own_server() -> Result<Endpoint, Failure> {
+    const ANSWER_MAX: Duration = Duration::from_millis(500);
+    // Any user of this machine can announce an address, so only addresses of this machine count.
+    let is_here = |address: &SocketAddr| is_own_address(address.ip());
+    let others: Vec<SocketAddr> = served::find().into_iter().filter(is_here).collect();
+    let is_usual = others.is_empty() || TcpStream::connect_timeout(&served::USUAL, ANSWER_MAX).is_ok();
+    let address = match &others[..] {
+        _ if is_usual => served::USUAL,
+        [one] => *one,
+        several => {
+            let several: Vec<String> = several.iter().map(ToString::to_string).collect();
+            return Err(Failure::bad_arguments(format_args!(
+                "several servers run on this board: name one with --endpoints: {}",
+                several.join(" or ")
+            )));
+        }
+    };
+    endpoint(address)
+}
+
+fn endpoint(address: SocketAddr) -> Result<Endpoint, Failure> {
+    address.to_string().parse().map_err(Failure::bad_arguments)
+}
+
+/// The raw bytes of an argument.
+pub(crate) fn bytes(argument: &OsString) -> Bytes {
+    argument.as_bytes().into()
+}

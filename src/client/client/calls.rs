@@ -1,0 +1,148 @@
+//! The typed methods of `Client`, one for each API call.
+
+use solder_base::types::Bytes;
+
+use super::{Client, ClientError, KeepAlive, Leaders, Stream, Turn, Watch};
+use crate::rpc::{self, Call, StreamCall};
+
+type Reply<T> = Result<T, ClientError>;
+type Answer<C> = Reply<<C as Call>::Response>;
+
+/// Generates `Client` methods. With `(request)` each takes a request. `()` is for requests without fields.
+macro_rules! methods {
+    ((request) $($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
+        impl Client {
+            $($(#[$doc])*
+            pub async fn $name(&self, request: &rpc::$Request) -> Answer<rpc::$Request> {
+                self.call(request).await
+            })*
+        }
+    };
+    (() $($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
+        impl Client {
+            $($(#[$doc])*
+            pub async fn $name(&self) -> Answer<rpc::$Request> {
+                self.call(&rpc::$Request::default()).await
+            })*
+        }
+    };
+}
+
+methods! { (request)
+    range: RangeRequest;
+    put: PutRequest;
+    delete_range: DeleteRangeRequest;
+    txn: TxnRequest;
+    compact: CompactionRequest;
+    lease_grant: LeaseGrantRequest;
+    lease_revoke: LeaseRevokeRequest;
+    lease_time_to_live: LeaseTimeToLiveRequest;
+    member_add: MemberAddRequest;
+    /// Removes a member. The response lists the invitations with which it could join again.
+    member_end: MemberEndRequest;
+    member_update: MemberUpdateRequest;
+    member_promote: MemberPromoteRequest;
+    cluster_set: ClusterSetRequest;
+    /// Creates an invite URL with which boards can join. Solder extension.
+    invite: InviteRequest;
+    invite_revoke: InviteRevokeRequest;
+    /// Creates an access token, as a URL with which another machine can log in. Solder extension.
+    access_new: AccessNewRequest;
+    /// Revokes an access token. Reports the wires to outputs it could control, and the boards that still accept it.
+    access_end: AccessEndRequest;
+    user_add: AuthUserAddRequest;
+    user_get: AuthUserGetRequest;
+    user_delete: AuthUserDeleteRequest;
+    user_change_password: AuthUserChangePasswordRequest;
+    user_grant_role: AuthUserGrantRoleRequest;
+    user_revoke_role: AuthUserRevokeRoleRequest;
+    role_add: AuthRoleAddRequest;
+    role_get: AuthRoleGetRequest;
+    role_delete: AuthRoleDeleteRequest;
+    role_grant_permission: AuthRoleGrantPermissionRequest;
+    role_revoke_permission: AuthRoleRevokePermissionRequest;
+    hash_kv: HashKVRequest;
+    alarm: AlarmRequest;
+    move_leader: MoveLeaderRequest;
+}
+
+methods! { ()
+    leases: LeaseLeasesRequest;
+    /// Lists the members known to the member that responds, with the hashes of their HTTPS keys.
+    known_members: MemberListRequest;
+    /// Makes the member that receives the request generate a new key. Solder extension.
+    member_renew_key: MemberRenewKeyRequest;
+    /// Returns the cluster-wide settings. Solder extension.
+    cluster_settings: ClusterSettingsRequest;
+    /// Returns the reason for each member's role. Solder extension.
+    cluster_roles: ClusterRolesRequest;
+    invites: InviteListRequest;
+    accesses: AccessListRequest;
+    /// Returns the login URL that commands on the responding board use to reach the other boards.
+    access_own: AccessOwnRequest;
+    auth_enable: AuthEnableRequest;
+    auth_disable: AuthDisableRequest;
+    auth_status: AuthStatusRequest;
+    users: AuthUserListRequest;
+    roles: AuthRoleListRequest;
+    status: StatusRequest;
+    defragment: DefragmentRequest;
+}
+
+impl Client {
+    /// Watches for events from `start_revision`, or from now if it is zero.
+    pub fn watch(&self, request: rpc::WatchCreateRequest) -> Watch<'_> {
+        Watch::new(self, request)
+    }
+
+    pub fn keep_alive(&self, lease: i64) -> KeepAlive<'_> {
+        KeepAlive::new(self, lease)
+    }
+
+    /// Grants a dedicated lease, and returns a `Turn` with which to queue for a lock or an election.
+    pub async fn turn(&self, name: &[u8], value: Bytes, ttl_s: i64) -> Reply<Turn<'_>> {
+        Turn::new(self, name, value, ttl_s).await
+    }
+
+    /// Observes the leaders of an election, starting with the current leader.
+    pub fn leaders(&self, name: &[u8]) -> Leaders<'_> {
+        Leaders::new(self, name)
+    }
+
+    /// Makes the member with this ID generate a new key. Solder extension.
+    pub async fn member_renew_key_of(&self, id: u64) -> Answer<rpc::MemberRenewKeyOfRequest> {
+        self.call(&rpc::MemberRenewKeyOfRequest { id }).await
+    }
+
+    /// Streams a snapshot as `SnapshotResponse` messages. The last one holds the SHA-256 of the preceding data.
+    pub async fn snapshot(&self) -> Reply<Stream> {
+        self.snapshot_with_invitations(b"").await
+    }
+
+    /// Like `snapshot`, but includes the cluster's invitations. `authority` proves that the caller has the CA key.
+    pub async fn snapshot_with_invitations(&self, authority: &[u8]) -> Reply<Stream> {
+        let request = rpc::FullSnapshotRequest { authority: authority.into() };
+        self.stream(rpc::FullSnapshotRequest::TARGET.path, &rpc::encode(&request)).await
+    }
+}
+
+/// These methods keep the message types of older versions. New fields would break programs that name every field.
+impl Client {
+    pub async fn member_list(&self, request: &rpc::MemberListRequest) -> Reply<rpc::MemberListResponse> {
+        self.ask(rpc::MemberListRequest::TARGET, request).await
+    }
+
+    pub async fn member_remove(
+        &self,
+        request: &rpc::MemberRemoveRequest,
+    ) -> Reply<rpc::MemberRemoveResponse> {
+        self.ask(rpc::MemberEndRequest::TARGET, request).await
+    }
+
+    pub async fn access_revoke(
+        &self,
+        request: &rpc::AccessRevokeRequest,
+    ) -> Reply<rpc::AccessRevokeResponse> {
+        self.ask(rpc::AccessEndRequest::TARGET, request).await
+    }
+}

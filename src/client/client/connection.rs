@@ -1,0 +1,270 @@
+//! One HTTP/1.1 client connection. It sends a request and reads the response before it sends the next request.
+
+use std::{
+    future::poll_fn,
+    io,
+    net::TcpStream,
+    pin::Pin,
+    task::{Poll, ready},
+    time::Duration,
+};
+
+use async_io::Async;
+use futures_lite::AsyncWriteExt as _;
+use rustix::net::sockopt;
+use solder_base::signal::within;
+
+use super::{
+    Endpoint, Security,
+    body::{Framing, Piece},
+    wire::Wire,
+};
+
+const HEAD_BYTES_MAX: usize = 64 * 1024;
+const HEADERS_MAX: usize = 64;
+const READ_BYTES: usize = 16 * 1024;
+
+/// TCP keepalive settings, which detect a dead server.
+#[derive(Clone, Copy, Debug)]
+pub struct Keepalive {
+    /// The idle time before the first probe, and the interval between probes.
+    pub time: Duration,
+    /// The connection is considered dead if a probe gets no response for this long.
+    pub timeout: Duration,
+}
+
+/// The content type of the v3 API.
+pub(super) const JSON: &str = "application/json";
+
+/// A request.
+pub(super) struct Request<'a> {
+    pub(super) method: &'a str,
+    pub(super) path: &'a str,
+    pub(super) headers: &'a [(&'a str, &'a str)],
+    pub(super) content_type: &'a str,
+    pub(super) body: &'a [u8],
+}
+
+/// The head of a response.
+#[derive(Debug)]
+pub(super) struct Head {
+    pub(super) status: u16,
+    retry_after_s: Option<u32>,
+    framing: Framing,
+    keep: bool,
+}
+
+pub(super) struct Connection {
+    pub(super) endpoint: Endpoint,
+    /// The `Retry-After` header of the last response, if it had one.
+    pub(super) retry_after_s: Option<u32>,
+    wire: Wire,
+    /// Overrides the endpoint's `Authorization` header.
+    pub(super) authorization: Option<String>,
+    /// Received bytes that have not been parsed yet.
+    input: Vec<u8>,
+    /// The framing of the current response.
+    framing: Framing,
+    /// Can the connection be used for another request?
+    keep: bool,
+}
+
+impl Connection {
+    /// Connects to the endpoint, trying each address that its name resolves to.
+    pub(super) async fn open(
+        endpoint: &Endpoint,
+        timeout: Duration,
+        keepalive: Keepalive,
+    ) -> io::Result<Connection> {
+        let open = async {
+            let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+            for address in endpoint.resolve().await? {
+                match Async::<TcpStream>::connect(address).await {
+                    Ok(socket) => return secured(endpoint, socket).await,
+                    Err(error) => last = error,
+                }
+            }
+            Err(last)
+        };
+        let wire = within(timeout, open)
+            .await
+            .ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "timed out"))??;
+        configure(wire.socket(), keepalive)?;
+        Ok(Connection {
+            endpoint: endpoint.clone(),
+            retry_after_s: None,
+            wire,
+            authorization: None,
+            input: Vec::new(),
+            framing: Framing::Done,
+            keep: true,
+        })
+    }
+
+    /// Returns true if the connection can be reused: it is open and has no unexpected input.
+    pub(super) fn is_fresh(&mut self) -> bool {
+        self.keep && self.input.is_empty() && matches!(self.framing, Framing::Done) && self.wire.is_silent()
+    }
+
+    /// The certificate chain that the server presented, in DER.
+    pub(super) fn shown(&self) -> Vec<Vec<u8>> {
+        self.wire.shown()
+    }
+
+    /// Sends a request and reads the head of its response.
+    pub(super) async fn ask(&mut self, request: &Request<'_>) -> io::Result<u16> {
+        let mut out =
+            format!("{} {} HTTP/1.1\r\nHost: {}\r\n", request.method, request.path, self.endpoint.host());
+        for (name, value) in request.headers {
+            out += &format!("{name}: {value}\r\n");
+        }
+        let own = self.authorization.as_deref();
+        let authorization = own.or_else(|| self.endpoint.security().and_then(Security::authorization));
+        if let Some(authorization) = authorization {
+            out += &format!("Authorization: {authorization}\r\n");
+        }
+        if !request.content_type.is_empty() {
+            let (kind, bytes) = (request.content_type, request.body.len());
+            out += &format!("Content-Type: {kind}\r\nContent-Length: {bytes}\r\n");
+        }
+        out += "\r\n";
+        let mut out = out.into_bytes();
+        out.extend_from_slice(request.body);
+        self.wire.stream().write_all(&out).await?;
+        self.wire.stream().flush().await?;
+        drop(out);
+        let head = self.head().await?;
+        (self.framing, self.keep, self.retry_after_s) = (head.framing, head.keep, head.retry_after_s);
+        Ok(head.status)
+    }
+
+    /// Skips interim responses (`100 Continue`).
+    async fn head(&mut self) -> io::Result<Head> {
+        loop {
+            match parse_head(&self.input).map_err(malformed)? {
+                Some((used, head)) => {
+                    self.input.drain(..used);
+                    if head.status >= 200 {
+                        return Ok(head);
+                    }
+                }
+                None if self.input.len() > HEAD_BYTES_MAX => return Err(malformed("the head does not end")),
+                None => self.read_some().await?,
+            }
+        }
+    }
+
+    /// Appends the next piece of the body to `out`; false at its end. Cancel-safe.
+    pub(super) async fn body(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
+        let mut used = 0;
+        let more = loop {
+            match self.framing.next(&self.input[used..]).map_err(malformed) {
+                Ok(Piece::Used { bytes, data_bytes }) => {
+                    used += bytes;
+                    out.extend_from_slice(&self.input[used - data_bytes..used]);
+                }
+                Ok(Piece::End) => break Ok(false),
+                Ok(Piece::More) if used > 0 => break Ok(true),
+                Ok(Piece::More) => match self.read_some().await {
+                    Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && self.framing.may_end() => {
+                        self.framing = Framing::Done;
+                        self.keep = false;
+                    }
+                    read => read?,
+                },
+                Err(error) => break Err(error),
+            }
+        };
+        self.input.drain(..used);
+        if self.input.is_empty() {
+            self.input = Vec::new();
+        }
+        if let Ok(false) = more {
+            self.framing = Framing::Done;
+        }
+        more
+    }
+
+    /// Allocates nothing while waiting, because a watch waits most of the time.
+    async fn read_some(&mut self) -> io::Result<()> {
+        let Connection { wire, input, .. } = self;
+        let read = poll_fn(|context| {
+            let mut room = [0; READ_BYTES];
+            let bytes = ready!(Pin::new(wire.stream()).poll_read(context, &mut room))?;
+            input.extend_from_slice(&room[..bytes]);
+            Poll::Ready(Ok::<_, io::Error>(bytes))
+        });
+        match read.await? {
+            0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server closed it")),
+            _ => Ok(()),
+        }
+    }
+}
+
+async fn secured(endpoint: &Endpoint, socket: Async<TcpStream>) -> io::Result<Wire> {
+    if !endpoint.is_tls() {
+        return Ok(Wire::Plain(socket));
+    }
+    let security = endpoint.security().ok_or_else(|| {
+        io::Error::other(
+            "https needs `solder login`, or the file of the server's CA certificate with --cacert",
+        )
+    })?;
+    Wire::secure(socket, endpoint.name(), security).await
+}
+
+/// Disables Nagle's algorithm, and enables TCP keepalive to detect a dead server while the connection is idle.
+fn configure(stream: &TcpStream, keepalive: Keepalive) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    sockopt::set_socket_keepalive(stream, true)?;
+    // The kernel takes whole seconds, at least 1.
+    let time = keepalive.time.max(Duration::from_secs(1));
+    sockopt::set_tcp_keepidle(stream, time)?;
+    sockopt::set_tcp_keepintvl(stream, time)?;
+    let timeout_ms = keepalive.time.saturating_add(keepalive.timeout).as_millis();
+    sockopt::set_tcp_user_timeout(stream, u32::try_from(timeout_ms).unwrap_or(u32::MAX))?;
+    Ok(())
+}
+
+/// The head at the start of `input`, and its length; `None` while it is incomplete.
+fn parse_head(input: &[u8]) -> Result<Option<(usize, Head)>, &'static str> {
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut response = httparse::Response::new(&mut headers);
+    let used = match response.parse(input) {
+        Ok(httparse::Status::Complete(used)) => used,
+        Ok(httparse::Status::Partial) => return Ok(None),
+        Err(_) => return Err("it does not speak HTTP/1.1"),
+    };
+    let status = response.code.ok_or("an answer without a status")?;
+    let close = has_token(response.headers, "connection", "close") || response.version == Some(0);
+    let framing = match status {
+        100..200 | 204 | 304 => Framing::Done,
+        _ if has_token(response.headers, "transfer-encoding", "chunked") => {
+            Framing::Chunked(Default::default())
+        }
+        _ => match value(response.headers, "content-length") {
+            Some(length) => {
+                Framing::Length(length.parse().map_err(|_| "a Content-Length that is no number")?)
+            }
+            None => Framing::UntilClosed,
+        },
+    };
+    let keep = !close && !matches!(framing, Framing::UntilClosed);
+    // The date form of `Retry-After` is ignored, because a board's clock may not be set.
+    let retry_after_s = value(response.headers, "retry-after").and_then(|seconds| seconds.parse().ok());
+    Ok(Some((used, Head { status, retry_after_s, framing, keep })))
+}
+
+fn value<'a>(headers: &[httparse::Header<'a>], name: &str) -> Option<&'a str> {
+    let header = headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?;
+    str::from_utf8(header.value).ok().map(str::trim)
+}
+
+fn has_token(headers: &[httparse::Header<'_>], name: &str, token: &str) -> bool {
+    let named = |value: &str| value.split(',').any(|part| part.trim().eq_ignore_ascii_case(token));
+    value(headers, name).is_some_and(named)
+}
+
+fn malformed(what: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}

@@ -1,0 +1,401 @@
+//! The client: chooses endpoints, and handles timeouts and retries.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    future::Future,
+    time::{Duration, Instant},
+};
+
+use async_io::Timer;
+use futures_lite::FutureExt as _;
+use solder_base::types::{AuthError, Error, explained};
+
+use super::{
+    ClientError, Endpoint, Keepalive, Stream,
+    connection::{Connection, JSON, Request},
+};
+use crate::rpc::{self, Call, Failure, Kind, Message, Target, Value};
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Must not be empty.
+    pub endpoints: Vec<Endpoint>,
+    /// The timeout for connecting to one endpoint.
+    pub dial_timeout: Duration,
+    /// The timeout for a complete response, once connected. Streams have no timeout.
+    pub command_timeout: Duration,
+    pub keepalive: Keepalive,
+    /// An `Authorization` header that overrides the credentials of the endpoints.
+    pub authorization: Option<String>,
+    /// The size limit for a response, or for one line of a stream.
+    pub answer_bytes_max: usize,
+}
+
+impl Options {
+    /// Uses etcdctl's timeouts. The size limit lets a response fit in a small board's free memory while it is decoded.
+    pub fn new(endpoints: Vec<Endpoint>) -> Options {
+        Options {
+            endpoints,
+            dial_timeout: Duration::from_secs(2),
+            command_timeout: Duration::from_secs(5),
+            keepalive: Keepalive { time: Duration::from_secs(2), timeout: Duration::from_secs(6) },
+            authorization: None,
+            answer_bytes_max: 128 * 1024 * 1024,
+        }
+    }
+}
+
+/// etcd's request metadata that makes a call fail immediately if there is no leader.
+const WANTS_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
+
+/// The slowest link on which a bulk transfer does not time out.
+const BULK_BYTES_PER_SECOND: u64 = 16 << 10;
+
+/// A single-threaded client of one cluster. Each concurrent call uses its own connection.
+pub struct Client {
+    options: Options,
+    /// If true, calls fail immediately when there is no leader, instead of waiting for one.
+    wants_leader: bool,
+    /// The timeout of a call grows with the bytes that it transfers.
+    is_bulk: bool,
+    state: RefCell<State>,
+}
+
+struct State {
+    /// The index of the endpoint to try first, normally the one that responded last.
+    current: usize,
+    /// The number of failovers: how often `current` has changed.
+    moves: u64,
+    /// A connection that is kept open between calls.
+    idle: Option<Connection>,
+}
+
+impl State {
+    fn ask_first(&mut self, place: usize) {
+        self.moves += u64::from(place != self.current);
+        self.current = place;
+    }
+}
+
+impl Client {
+    pub fn new(options: Options) -> Client {
+        assert!(!options.endpoints.is_empty(), "a client without endpoints");
+        let state = RefCell::new(State { current: 0, moves: 0, idle: None });
+        Client { options, wants_leader: false, is_bulk: false, state }
+    }
+
+    /// Returns a client with the same options whose calls fail immediately if the member knows of no leader.
+    pub fn impatient(&self) -> Client {
+        Client { wants_leader: true, ..Client::new(self.options.clone()) }
+    }
+
+    /// Allows extra time for large requests and responses, so that they also get through a slow link.
+    #[doc(hidden)]
+    pub fn for_bulk_transfers(self) -> Client {
+        Client { is_bulk: true, ..self }
+    }
+
+    /// Returns a client with the same options that uses only this endpoint.
+    pub fn of(&self, endpoint: &Endpoint) -> Client {
+        let options = Options { endpoints: vec![endpoint.clone()], ..self.options.clone() };
+        Client { wants_leader: self.wants_leader, ..Client::new(options) }
+    }
+
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    /// The number of failovers: how often the preferred endpoint has changed.
+    #[doc(hidden)]
+    pub fn moves(&self) -> u64 {
+        self.state.borrow().moves
+    }
+
+    /// Fails over to the next endpoint. `moves` is the value that `moves()` returned before the failed call.
+    ///
+    /// Concurrent calls fail at the same endpoint, so only the first of them fails over. With two endpoints, a second
+    /// failover would return to the failed endpoint.
+    pub(super) fn move_on(&self, moves: u64) {
+        let mut state = self.state.borrow_mut();
+        if state.moves == moves {
+            let next = (state.current + 1) % self.options.endpoints.len();
+            state.ask_first(next);
+            state.idle = None;
+        }
+    }
+
+    /// Sends any non-streaming request, and returns its response.
+    pub async fn call<C: Call>(&self, request: &C) -> Result<C::Response, ClientError> {
+        self.ask(C::TARGET, request).await
+    }
+
+    pub(super) async fn ask<A: Message + Value>(
+        &self,
+        Target { path, kind, .. }: Target,
+        message: &impl Value,
+    ) -> Result<A, ClientError> {
+        let (body, time) = (rpc::encode(message), self.options.command_timeout);
+        let headers: &[_] = if self.wants_leader { &[WANTS_LEADER] } else { &[] };
+        let request = Request { method: "POST", path, headers, content_type: JSON, body: &body };
+        let goes_on = |error: &ClientError| match error {
+            // The write was rejected, so it is safe to repeat. The other boards may have space.
+            ClientError::Refused { message, .. } if *message == Error::NoSpace.to_string() => true,
+            error => kind == Kind::Read && error.is_transient(),
+        };
+        let (connection, moves, answer) = self.ask_in_turn(&request, kind, time, goes_on).await?;
+        let decoded = rpc::decode(&answer).map_err(|error| not_understood(&connection, &error));
+        // Keep the connection for the next call, unless the client has failed over in the meantime.
+        let mut state = self.state.borrow_mut();
+        if state.moves == moves {
+            state.idle = Some(connection);
+        }
+        decoded
+    }
+
+    /// Tries the endpoints in turn, and moves to the next one if `goes_on` returns true for the error. `time` is the
+    /// timeout per endpoint. Returns the connection, the value of `moves()` before the request, and the response body.
+    async fn ask_in_turn(
+        &self,
+        request: &Request<'_>,
+        kind: Kind,
+        time: Duration,
+        goes_on: impl Fn(&ClientError) -> bool,
+    ) -> Result<(Connection, u64, Vec<u8>), ClientError> {
+        let (mut asked, mut failed) = (BTreeSet::new(), None);
+        loop {
+            let mut connection = match self.connect_but(&mut asked).await {
+                Ok(connection) => connection,
+                // An error from an endpoint that accepted the connection is more useful than "unreachable".
+                Err(error) => return Err(failed.unwrap_or(error)),
+            };
+            let moves = self.moves();
+            let (begun, received) = (Instant::now(), Cell::new(0));
+            let late = async {
+                let bulk_bytes = || if self.is_bulk { request.body.len() + received.get() } else { 0 };
+                let extra = || Duration::from_secs(bulk_bytes() as u64 / BULK_BYTES_PER_SECOND);
+                while let Some(rest) = time.saturating_add(extra()).checked_sub(begun.elapsed()) {
+                    Timer::after(rest).await;
+                }
+                Err(ClientError::DeadlineExceeded)
+            };
+            match self.exchange(&mut connection, request, kind, &received).or(late).await {
+                Ok(answer) => return Ok((connection, moves, answer)),
+                Err(error) if goes_on(&error) && asked.len() < self.options.endpoints.len() => {
+                    failed = Some(error)
+                }
+                Err(error) => return Err(error),
+            }
+            self.move_on(moves);
+        }
+    }
+
+    /// Requests a plain HTTP path from the first reachable endpoint. Never retries, because it may have side effects.
+    pub async fn page(&self, method: &str, path: &str) -> Result<String, ClientError> {
+        self.page_in_turn(method, path, self.options.command_timeout, |_| false).await
+    }
+
+    /// Like `page`, but fails over if an endpoint has no leader. `time` is the timeout per endpoint. A GET is retried
+    /// after any transient error. Other methods are retried only if the server rejected the request as unavailable.
+    pub async fn page_of_led(&self, method: &str, path: &str, time: Duration) -> Result<String, ClientError> {
+        let goes_on = |error: &ClientError| match error {
+            _ if method == "GET" => error.is_transient(),
+            // A timeout has the same code, but the request may have taken effect.
+            ClientError::Refused { code: ClientError::UNAVAILABLE, message } => {
+                !message.starts_with(&Error::Timeout.to_string())
+            }
+            _ => false,
+        };
+        self.page_in_turn(method, path, time, goes_on).await
+    }
+
+    async fn page_in_turn(
+        &self,
+        method: &str,
+        path: &str,
+        time: Duration,
+        goes_on: impl Fn(&ClientError) -> bool,
+    ) -> Result<String, ClientError> {
+        let request = Request { method, path, headers: &[], content_type: JSON, body: b"" };
+        let (_, _, page) = self.ask_in_turn(&request, Kind::Write, time, goes_on).await?;
+        Ok(String::from_utf8_lossy(&page).into_owned())
+    }
+
+    /// Returns the certificate chain of the first reachable endpoint, in DER.
+    pub async fn certificates(&self) -> Result<Vec<Vec<u8>>, ClientError> {
+        Ok(self.connect().await?.shown())
+    }
+
+    /// Opens a stream at the first reachable endpoint.
+    pub async fn stream(&self, path: &str, body: &[u8]) -> Result<Stream, ClientError> {
+        self.stream_with(path, &[], body).await
+    }
+
+    /// Opens a stream that ends when the member loses its leader, so that the caller can fail over.
+    pub async fn led_stream(&self, path: &str, body: &[u8]) -> Result<Stream, ClientError> {
+        self.stream_with(path, &[WANTS_LEADER], body).await
+    }
+
+    async fn stream_with(
+        &self,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<Stream, ClientError> {
+        let mut connection = self.connect().await?;
+        let request = Request { method: "POST", path, headers, content_type: JSON, body };
+        // No timeout here: etcd sends the response head with the first message, which may take a long time.
+        let status =
+            connection.ask(&request).await.map_err(|error| broken(&connection, &error, Kind::Read))?;
+        if status == 200 {
+            return Ok(Stream::new(connection, self.options.answer_bytes_max));
+        }
+        let received = Cell::new(0);
+        let read = read_body(&mut connection, self.options.answer_bytes_max, Kind::Read, &received);
+        let body = within(self.options.command_timeout, read).await?;
+        Err(refusal(status, connection.retry_after_s, &body))
+    }
+
+    async fn exchange(
+        &self,
+        connection: &mut Connection,
+        request: &Request<'_>,
+        kind: Kind,
+        received: &Cell<usize>,
+    ) -> Result<Vec<u8>, ClientError> {
+        let status = connection.ask(request).await.map_err(|error| broken(connection, &error, kind))?;
+        let answer = read_body(connection, self.options.answer_bytes_max, kind, received).await?;
+        match status {
+            200 => Ok(answer),
+            _ => Err(refusal(status, connection.retry_after_s, &answer)),
+        }
+    }
+
+    /// The idle connection if it can still be used, or a new one to the first endpoint that accepts it.
+    async fn connect(&self) -> Result<Connection, ClientError> {
+        self.connect_but(&mut BTreeSet::new()).await
+    }
+
+    /// Like `connect`, but skips the endpoints in `asked` and adds those it tries. A call thus tries each only once.
+    async fn connect_but(&self, asked: &mut BTreeSet<usize>) -> Result<Connection, ClientError> {
+        let idle = self.state.borrow_mut().idle.take();
+        let first = self.state.borrow().current;
+        if let Some(connection) = idle.and_then(|mut idle| idle.is_fresh().then_some(idle)) {
+            asked.insert(first);
+            return Ok(connection);
+        }
+        let mut tried = Vec::new();
+        for turn in 0..self.options.endpoints.len() {
+            let place = (first + turn) % self.options.endpoints.len();
+            if !asked.insert(place) {
+                continue;
+            }
+            let endpoint = &self.options.endpoints[place];
+            match Connection::open(endpoint, self.options.dial_timeout, self.options.keepalive).await {
+                Ok(mut connection) => {
+                    self.state.borrow_mut().ask_first(place);
+                    connection.authorization.clone_from(&self.options.authorization);
+                    return Ok(connection);
+                }
+                Err(error) => tried.push((endpoint.to_string(), reason(&error))),
+            }
+        }
+        Err(ClientError::Unreachable(tried))
+    }
+}
+
+/// Formats an I/O error without Rust's `(os error 111)` suffix.
+pub fn reason(error: &std::io::Error) -> String {
+    let text = error.to_string();
+    match text.split_once(" (os error") {
+        Some((system, _)) => system.to_lowercase(),
+        None => text,
+    }
+}
+
+async fn read_body(
+    connection: &mut Connection,
+    bytes_max: usize,
+    kind: Kind,
+    received: &Cell<usize>,
+) -> Result<Vec<u8>, ClientError> {
+    let mut body = Vec::new();
+    while connection.body(&mut body).await.map_err(|error| broken(connection, &error, kind))? {
+        received.set(body.len());
+        if body.len() > bytes_max {
+            return Err(ClientError::TooLarge { bytes_max });
+        }
+    }
+    Ok(body)
+}
+
+pub async fn within<T>(
+    time: Duration,
+    work: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    solder_base::signal::within(time, work).await.ok_or(ClientError::DeadlineExceeded)?
+}
+
+fn broken(connection: &Connection, error: &std::io::Error, kind: Kind) -> ClientError {
+    let endpoint = connection.endpoint.to_string();
+    ClientError::Broken { endpoint, what: reason(error), unknown: kind == Kind::Write }
+}
+
+fn not_understood(connection: &Connection, error: &rpc::ParseError) -> ClientError {
+    let what = format!("its answer is not understood: {error}");
+    ClientError::Broken { endpoint: connection.endpoint.to_string(), what, unknown: false }
+}
+
+/// Converts an error response to a `ClientError`. Includes the server's message and retry delay, if present.
+fn refusal(status: u16, retry_after_s: Option<u32>, body: &[u8]) -> ClientError {
+    let mut failure = match rpc::decode::<rpc::StreamMessage<Failure>>(body) {
+        Ok(rpc::StreamMessage { error: Some(failure), .. }) => failure,
+        _ => rpc::decode(body).unwrap_or_default(),
+    };
+    // Only the server knows how to fix missing permissions or too many wrong passwords, so use its explanation.
+    // Explanations of other errors are requested on demand.
+    let lacks_login = failure.message == AuthError::UserNameEmpty.to_string();
+    let wait = retry_after_s.map(|seconds| format!("try again in {seconds} s"));
+    if failure.message.is_empty() {
+        let text = String::from_utf8_lossy(&body[..body.len().min(200)]);
+        let wait = wait.map(|wait| format!(" ({wait})")).unwrap_or_default();
+        let message = format!("the server answered {status}{wait}: {}", text.trim());
+        return ClientError::Refused { code: 2, message };
+    }
+    let told = if lacks_login || matches!(status, 401 | 403 | 429) { explanation(body) } else { None };
+    if let Some(why) = told.or(wait) {
+        failure.message = explained(&failure.message, &why);
+    }
+    failed(failure)
+}
+
+fn explanation(body: &[u8]) -> Option<String> {
+    let answer: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let why = answer["explanation"].as_str().or(answer["error"]["explanation"].as_str());
+    why.map(str::to_owned)
+}
+
+pub(super) fn failed(failure: Failure) -> ClientError {
+    ClientError::Refused { code: failure.code.unsigned_abs(), message: failure.message }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_to_wait_is_told_once() {
+        let told = |status, wait, body: &str| refusal(status, wait, body.as_bytes()).to_string();
+        let text = "etcdserver: too many requests";
+        let json = |more: &str| format!(r#"{{"error":"{text}","code":8,"message":"{text}"{more}}}"#);
+        let why = "too many wrong passwords from 10.0.0.7: try again in 12 s";
+        let explained = json(&format!(r#","explanation":"{why}""#));
+        assert_eq!(told(429, Some(12), &explained), format!("{text}: {why}"));
+        assert_eq!(told(429, Some(12), &json("")), format!("{text}: try again in 12 s"));
+        assert_eq!(told(429, None, &json("")), text);
+        assert_eq!(
+            told(503, Some(3), "down for a moment\n"),
+            "the server answered 503 (try again in 3 s): down for a moment"
+        );
+    }
+}

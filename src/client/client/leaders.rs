@@ -1,0 +1,66 @@
+//! Observes the leader of an election, and fails over to another endpoint if the stream breaks.
+
+use std::time::Duration;
+
+use async_io::Timer;
+use solder_base::types::Bytes;
+
+use super::{Client, ClientError, Stream};
+use crate::rpc::{self, LeaderRequest, LeaderResponse, StreamCall};
+
+/// The delay before trying another endpoint.
+const PAUSE: Duration = Duration::from_millis(500);
+
+pub struct Leaders<'a> {
+    client: &'a Client,
+    request: Vec<u8>,
+    stream: Option<Stream>,
+    /// True once an endpoint has accepted the request. Until then, errors are returned instead of retried.
+    begun: bool,
+    /// The key and mod revision that were returned last, to skip duplicates after a reconnect.
+    told: Option<(Bytes, i64)>,
+}
+
+impl<'a> Leaders<'a> {
+    pub(super) fn new(client: &'a Client, name: &[u8]) -> Leaders<'a> {
+        let request = rpc::encode(&LeaderRequest { name: name.into() });
+        Leaders { client, request, stream: None, begun: false, told: None }
+    }
+
+    /// Returns the current leader and its value. Later calls wait for a new value or a new leader.
+    pub async fn next(&mut self) -> Result<LeaderResponse, ClientError> {
+        loop {
+            let moves = self.client.moves();
+            match self.attempt().await {
+                Ok(response) => {
+                    self.begun = true;
+                    let told = response.kv.as_ref().map(|kv| (kv.key.clone(), kv.mod_revision));
+                    if self.told != told {
+                        self.told = told;
+                        return Ok(response);
+                    }
+                }
+                Err(error) => {
+                    // A server sends nothing while the election has no leader, so it may have accepted the request.
+                    self.begun |= matches!(error, ClientError::Broken { .. });
+                    if !self.begun || !error.is_transient() {
+                        return Err(error);
+                    }
+                    log::debug!("election: {error}");
+                    self.stream = None;
+                    self.client.move_on(moves);
+                    Timer::after(PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn attempt(&mut self) -> Result<LeaderResponse, ClientError> {
+        if self.stream.is_none() {
+            let path = <LeaderRequest as StreamCall>::TARGET.path;
+            self.stream = Some(self.client.led_stream(path, &self.request).await?);
+        }
+        let stream = self.stream.as_mut().expect("it was just opened");
+        stream.next_of_endless("the stream ended").await
+    }
+}

@@ -1,0 +1,52 @@
+//! An HTTP client for the v3 API. The CLI and agents on other boards use it to reach a cluster from outside.
+//!
+//! ```text
+//!   Client --call--> Connection (one kept alive) --> the endpoint that answered last, else the next in turn
+//!     |                                                           |
+//!     +--stream--> Stream --line by line--> Watch, snapshot <-----+
+//! ```
+//!
+//! - The client tries all endpoints in turn until one accepts the connection.
+//! - A failed read is retried at another endpoint. A write that may have taken effect is never retried: if its
+//!   connection breaks, the error says that the outcome is unknown.
+//! - Only streams wait without a timeout. Everything that is buffered in memory has a size limit.
+//! - An HTTPS endpoint needs `Endpoint::secured`. Its credentials are sent only to servers that it trusts.
+//! - A `Watch` resumes at any endpoint without losing or repeating events. It fails if the cluster was restored or
+//!   replaced.
+//!
+//! The callers interpret the messages, print output and choose exit codes.
+
+mod body;
+mod calls;
+mod connection;
+mod core;
+mod endpoint;
+mod error;
+mod keepalive;
+mod leaders;
+mod plain;
+mod stream;
+mod turn;
+mod watch;
+mod why;
+mod wire;
+
+pub use self::{
+    connection::Keepalive,
+    core::{Client, Options},
+    endpoint::Endpoint,
+    error::ClientError,
+    keepalive::KeepAlive,
+    leaders::Leaders,
+    plain::{PlainAnswer, PlainRequest, ask_plain, ask_status},
+    stream::Stream,
+    turn::Turn,
+    watch::Watch,
+    wire::Security,
+};
+#[doc(hidden)]
+pub use self::{
+    core::{reason, within},
+    turn::equal,
+    watch::Seen,
+};

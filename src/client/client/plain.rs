@@ -1,0 +1,70 @@
+//! Sends a single HTTP request outside the v3 API, on a dedicated connection. Discovery services need this, because
+//! they use etcd's v2 protocol.
+
+use std::{io, time::Duration};
+
+use super::{
+    Endpoint, Keepalive,
+    connection::{Connection, Request},
+    core::reason,
+};
+
+/// The largest response.
+const ANSWER_BYTES_MAX: usize = 256 << 10;
+
+/// A request.
+#[derive(Clone, Copy, Debug)]
+pub struct PlainRequest<'a> {
+    pub method: &'a str,
+    pub path: &'a str,
+    pub content_type: &'a str,
+    pub body: &'a str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlainAnswer {
+    pub status: u16,
+    pub body: Vec<u8>,
+}
+
+/// Sends the request and reads the response. `timeout` includes connecting. An error is one line that names the
+/// endpoint and the problem.
+pub async fn ask_plain(
+    endpoint: &Endpoint,
+    request: PlainRequest<'_>,
+    timeout: Duration,
+) -> Result<PlainAnswer, String> {
+    let PlainRequest { method, path, content_type, body } = request;
+    let asked = Request { method, path, headers: &[], content_type, body: body.as_bytes() };
+    let answered = within(timeout, async {
+        let (status, mut connection) = ask(endpoint, &asked, timeout).await?;
+        let mut body = Vec::new();
+        while connection.body(&mut body).await? {
+            if body.len() > ANSWER_BYTES_MAX {
+                return Err(io::Error::other(format!("an answer of more than {ANSWER_BYTES_MAX} bytes")));
+            }
+        }
+        Ok(PlainAnswer { status, body })
+    });
+    answered.await.map_err(|error| format!("{endpoint}: {error}"))
+}
+
+/// Sends a GET and returns the status code. Does not follow redirects or read the body.
+pub async fn ask_status(endpoint: &Endpoint, path: &str, timeout: Duration) -> Result<u16, String> {
+    let headers = &[("Connection", "close")];
+    let asked = Request { method: "GET", path, headers, content_type: "", body: b"" };
+    within(timeout, async { Ok(ask(endpoint, &asked, timeout).await?.0) }).await
+}
+
+async fn ask(endpoint: &Endpoint, request: &Request<'_>, timeout: Duration) -> io::Result<(u16, Connection)> {
+    let keepalive = Keepalive { time: timeout, timeout };
+    let mut connection = Connection::open(endpoint, timeout, keepalive).await?;
+    Ok((connection.ask(request).await?, connection))
+}
+
+async fn within<T>(timeout: Duration, work: impl Future<Output = io::Result<T>>) -> Result<T, String> {
+    let done = solder_base::signal::within(timeout, work)
+        .await
+        .ok_or_else(|| format!("no answer in {timeout:?}"))?;
+    done.map_err(|error| reason(&error))
+}

@@ -1,0 +1,205 @@
+//! The client side of locks and elections: queues a key under a name and waits until it is the oldest (see `recipes`).
+//!
+//! ```text
+//!   lease --> key NAME/LEASE --> is there an older key? --no--> the turn has come
+//!                                 ^      | yes
+//!                                 +------+  a watch for its end
+//! ```
+//!
+//! Every step can be retried at another endpoint, because the lease preserves the key and its position in the queue.
+//! `lost` renews the lease, so it detects a server that accepts connections but no longer responds. `wait` then
+//! switches to the endpoint that renewed the lease.
+
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use futures_lite::future::or;
+use solder_base::{
+    signal::{Signal, returning},
+    types::{Bytes, KeyRange},
+};
+
+use super::{Client, ClientError, KeepAlive, core::within};
+use crate::rpc::{
+    Compare, CompareOperand, CompareResult, CompareTarget, EventType, FilterType, KeyValue,
+    LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseOp,
+    SortOrder, SortTarget, TxnRequest, WatchCreateRequest,
+};
+
+/// Builds a transaction condition that requires the `target` of `key` to equal `operand`.
+pub fn equal(key: &Bytes, target: CompareTarget, operand: CompareOperand) -> Compare {
+    Compare { result: CompareResult::Equal, target, key: key.clone(), operand, range_end: Bytes::new() }
+}
+
+/// The delay before trying another endpoint.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// One client's entry in the queue for a lock or an election.
+pub struct Turn<'a> {
+    client: &'a Client,
+    lease: i64,
+    ttl: Duration,
+    /// When the lease was requested.
+    asked: Instant,
+    queue: KeyRange,
+    key: Bytes,
+    value: Bytes,
+    /// Raised when the lease was renewed after a failover to another endpoint.
+    moved: Signal,
+}
+
+impl<'a> Turn<'a> {
+    /// Grants a lease of `ttl_s` seconds. The key is not created until `wait` is called.
+    pub(super) async fn new(
+        client: &'a Client,
+        name: &[u8],
+        value: Bytes,
+        ttl_s: i64,
+    ) -> Result<Turn<'a>, ClientError> {
+        let asked = Instant::now();
+        let granted = client.lease_grant(&LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?;
+        let (lease, ttl) = (granted.id, Duration::from_secs(granted.ttl.unsigned_abs()));
+        let queue = KeyRange::prefix(&[name, b"/"].concat());
+        let key = [&queue.key[..], format!("{lease:x}").as_bytes()].concat().into();
+        Ok(Turn { client, lease, ttl, asked, queue, key, value, moved: Signal::new() })
+    }
+
+    /// Keeps the lease alive, and must be polled continuously. Returns when the lease has expired or was revoked, or
+    /// is about to expire because it could not be renewed.
+    pub async fn lost(&self) -> ClientError {
+        let mut keep_alive = KeepAlive::granted(self.client, self.lease, self.asked, self.ttl);
+        let mut known = self.client.moves();
+        loop {
+            // Give up a tenth of the TTL early, so that the holder can stop before the next holder starts.
+            let last = keep_alive.ends().unwrap_or(self.asked) - self.ttl / 10;
+            let late = returning(Timer::at(last), Ok(None));
+            match or(keep_alive.next(), late).await {
+                Ok(Some(_)) => {
+                    let moves = self.client.moves();
+                    if std::mem::replace(&mut known, moves) != moves {
+                        self.moved.raise();
+                    }
+                }
+                Ok(None) => return expired(),
+                Err(error) => return error,
+            }
+        }
+    }
+
+    /// Waits until the key is first in the queue. Returns a linearizable read of the key, with its create revision.
+    pub async fn wait(&self) -> Result<RangeResponse, ClientError> {
+        loop {
+            let moves = self.client.moves();
+            match self.attempt().await {
+                Ok(Some(held)) => return Ok(held),
+                // The key was deleted, but the lease still exists. Queue again at the end.
+                Ok(None) => {}
+                Err(error) if error.is_transient() => {
+                    log::debug!("waiting for {}: {error}", self.key.escape_ascii());
+                    self.client.move_on(moves);
+                    Timer::after(PAUSE).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Queues the key and waits for all older keys. Returns `None` if the key was deleted in the meantime.
+    async fn attempt(&self) -> Result<Option<RangeResponse>, ClientError> {
+        let created = self.enter().await?;
+        while let Some((before, revision)) = self.before(created).await? {
+            or(self.deleted(before, revision), self.elsewhere()).await?;
+        }
+        let own = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
+        let found = self.client.range(&own).await?;
+        let is_there = found.kvs.first().is_some_and(|kv| kv.create_revision == created);
+        Ok(is_there.then_some(found))
+    }
+
+    /// Creates the key if it does not exist, and returns its create revision.
+    async fn enter(&self) -> Result<i64, ClientError> {
+        let key = self.key.clone();
+        let value = self.value.clone();
+        let put = PutRequest { key: key.clone(), value, lease: self.lease, ..PutRequest::default() };
+        let is_absent = equal(&key, CompareTarget::Create, CompareOperand::CreateRevision(0));
+        let get = RequestOp::Range(RangeRequest { key, ..RangeRequest::default() });
+        let txn =
+            TxnRequest { compare: vec![is_absent], success: vec![RequestOp::Put(put)], failure: vec![get] };
+        let response = self.client.txn(&txn).await?;
+        let revision = response.header.map_or(0, |header| header.revision);
+        Ok(match response.responses.into_iter().next() {
+            Some(ResponseOp::Range(found)) => found.kvs.first().map_or(revision, |kv| kv.create_revision),
+            _ => revision,
+        })
+    }
+
+    /// Returns the key just ahead in the queue, and the revision of the read that found it.
+    async fn before(&self, created: i64) -> Result<Option<(KeyValue, i64)>, ClientError> {
+        let KeyRange { key, range_end } = self.queue.clone();
+        let request = RangeRequest {
+            key,
+            range_end,
+            limit: 1,
+            sort_order: SortOrder::Descend,
+            sort_target: SortTarget::Create,
+            keys_only: true,
+            max_create_revision: created - 1,
+            ..RangeRequest::default()
+        };
+        let found = self.client.range(&request).await?;
+        let revision = found.header.map_or(0, |header| header.revision);
+        Ok(found.kvs.into_iter().next().map(|kv| (kv, revision)))
+    }
+
+    async fn deleted(&self, before: KeyValue, revision: i64) -> Result<(), ClientError> {
+        let mut watch = self.client.watch(WatchCreateRequest {
+            key: before.key,
+            start_revision: revision + 1,
+            filters: vec![FilterType::NoPut],
+            ..WatchCreateRequest::default()
+        });
+        loop {
+            let response = match watch.next().await {
+                Err(ClientError::Refused { code: ClientError::HISTORY_CHANGED, .. }) => return Ok(()),
+                response => response?,
+            };
+            // The watch is canceled if its history was compacted. The caller then reads the queue again.
+            if response.canceled || response.events.iter().any(|event| event.kind == EventType::Delete) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns when the lease has been renewed after a failover to another endpoint.
+    #[doc(hidden)]
+    pub async fn elsewhere(&self) -> Result<(), ClientError> {
+        self.moved.raised().await;
+        Ok(())
+    }
+
+    /// Revokes the lease, which deletes the key. Retries for at most one TTL, after which the lease expires anyway.
+    pub async fn end(&self) -> Result<(), ClientError> {
+        within(self.ttl, self.revoke()).await
+    }
+
+    async fn revoke(&self) -> Result<(), ClientError> {
+        let request = LeaseRevokeRequest { id: self.lease };
+        loop {
+            let moves = self.client.moves();
+            match self.client.lease_revoke(&request).await {
+                Err(error) if error.is_transient() => {
+                    log::debug!("giving up {}: {error}", self.key.escape_ascii());
+                    self.client.move_on(moves);
+                    Timer::after(PAUSE).await;
+                }
+                Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) => return Ok(()),
+                done => return done.map(drop),
+            }
+        }
+    }
+}
+
+/// The error for an expired lease, with etcdctl's message.
+fn expired() -> ClientError {
+    ClientError::Refused { code: ClientError::NOT_FOUND, message: "session expired".to_owned() }
+}

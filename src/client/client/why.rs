@@ -1,0 +1,146 @@
+//! Diagnoses a call that got no response by asking every endpoint for its status. A member reports its status
+//! immediately, even without a leader.
+
+use std::time::Duration;
+
+use solder_base::signal::join_all;
+
+use super::{Client, ClientError, Endpoint, Options};
+use crate::rpc::{
+    Condition, ConditionsRequest, MemberListRequest, MemberListResponse,
+    conditions::{BOARD_OFFLINE, NO_LEADER},
+};
+
+/// An endpoint, and its response.
+type Report = (String, Result<Vec<Condition>, ClientError>);
+
+/// The timeout for each endpoint. It can be short, because a status request never blocks. All are queried in parallel.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+impl Client {
+    /// Returns the linearizable member list. Without a leader, immediately falls back to one member's local list.
+    ///
+    /// The flag is true for the local list, which may be stale.
+    pub async fn members(&self) -> Result<(MemberListResponse, bool), ClientError> {
+        match self.impatient().member_list(&MemberListRequest { linearizable: true }).await {
+            Ok(list) => Ok((list, false)),
+            Err(error @ ClientError::Unreachable(_)) => Err(error),
+            Err(error) if error.is_transient() => {
+                // A running member responds to this immediately.
+                let list = self.quick().member_list(&MemberListRequest { linearizable: false }).await;
+                // The first error is more informative.
+                list.map(|list| (list, true)).map_err(|_| error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the conditions that the first reachable member knows of. For older versions and etcd, derives them from
+    /// the status.
+    pub async fn conditions(&self) -> Result<Vec<Condition>, ClientError> {
+        let status = match self.call(&ConditionsRequest {}).await {
+            Err(ClientError::Refused { .. }) => self.status().await?,
+            response => return Ok(response?.conditions),
+        };
+        let mut conditions: Vec<_> = status.notes.iter().map(|note| Condition::from_note(note)).collect();
+        if status.leader == 0 && !conditions.iter().any(Condition::blocks_writes) {
+            conditions
+                .push(NO_LEADER.with("no leader", "a majority of the voters must run and reach each other"));
+        }
+        Ok(conditions)
+    }
+
+    /// Asks all endpoints, and returns one line that says why the cluster cannot respond. `None`: no problem is known.
+    pub async fn why(&self) -> Option<String> {
+        explain(&self.reports().await)
+    }
+
+    /// Describes the voters that are offline, if an endpoint knows of any.
+    pub async fn missing_voters(&self) -> Option<String> {
+        let mut conditions =
+            self.reports().await.into_iter().flat_map(|(_, report)| report.unwrap_or_default());
+        conditions.find(|condition| condition.is(BOARD_OFFLINE)).map(|condition| condition.to_string())
+    }
+
+    async fn reports(&self) -> Vec<Report> {
+        let quick = self.quick();
+        let ask = async |endpoint: &Endpoint| (endpoint.to_string(), quick.of(endpoint).conditions().await);
+        join_all(self.options().endpoints.iter().map(ask)).await
+    }
+
+    /// Returns a client with a short timeout, for calls that a member serves locally.
+    fn quick(&self) -> Client {
+        let command_timeout = ANSWER_MAX.min(self.options().command_timeout);
+        Client::new(Options { command_timeout, ..self.options().clone() })
+    }
+}
+
+fn explain(answers: &[Report]) -> Option<String> {
+    let trouble = |(endpoint, answer): &Report| {
+        let trouble = match answer {
+            Ok(status) => reason(status)?,
+            Err(ClientError::Unreachable(tried)) => {
+                tried.first().map(|(_, reason)| reason.clone()).unwrap_or_default()
+            }
+            Err(ClientError::DeadlineExceeded) => {
+                "it accepts connections but does not answer: check whether its process is stopped or its disk is stuck"
+                    .to_owned()
+            }
+            // The server responds, but does not support this call. It is another version, or not Solder.
+            Err(ClientError::Refused { .. }) => return None,
+            Err(error) => error.to_string(),
+        };
+        Some((endpoint.clone(), trouble))
+    };
+    let troubles: Vec<(String, String)> = answers.iter().filter_map(trouble).collect();
+    match (&troubles[..], answers) {
+        ([], _) => None,
+        ([(_, trouble)], [(_, Ok(_))]) => Some(trouble.clone()),
+        (_, _) => {
+            let mut lines: Vec<String> =
+                troubles.iter().map(|(at, trouble)| format!("{at}: {trouble}")).collect();
+            let well = answers
+                .iter()
+                .find(|(_, answer)| answer.as_ref().is_ok_and(|status| reason(status).is_none()));
+            lines.extend(well.map(|(at, _)| format!("{at} knows a leader: ask it with --endpoints {at}")));
+            Some(lines.join("; "))
+        }
+    }
+}
+
+/// Why this member cannot serve requests.
+fn reason(conditions: &[Condition]) -> Option<String> {
+    let blocking = conditions.iter().find(|condition| condition.blocks_writes());
+    blocking.or_else(|| conditions.iter().find(|condition| condition.makes_stale())).map(Condition::to_string)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(notes: &[&str]) -> Result<Vec<Condition>, ClientError> {
+        Ok(notes.iter().map(|note| Condition::from_note(note)).collect())
+    }
+
+    fn why(answers: Vec<Result<Vec<Condition>, ClientError>>) -> Option<String> {
+        let names = ["a:1", "b:1", "c:1"].map(str::to_owned);
+        explain(&names.into_iter().zip(answers).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn reasons_of_endpoints() {
+        let refused = || Err(ClientError::Unreachable(vec![("b:1".into(), "connection refused".into())]));
+        assert_eq!(why(vec![status(&["round trips of 900 ms"]), status(&[])]), None);
+        let lonely = || status(&["round trips of 900 ms", "no leader: 1 of 3 voters reachable"]);
+        assert_eq!(why(vec![lonely()]).as_deref(), Some("no leader: 1 of 3 voters reachable"));
+        assert_eq!(why(vec![status(&["waiting for 1 more"])]).as_deref(), Some("waiting for 1 more"));
+        assert_eq!(
+            why(vec![lonely(), refused(), status(&[])]).as_deref(),
+            Some(
+                "a:1: no leader: 1 of 3 voters reachable; b:1: connection refused; c:1 knows a leader: ask it with --endpoints c:1"
+            )
+        );
+        let hangs = why(vec![Err(ClientError::DeadlineExceeded)]).expect("it does not answer");
+        assert!(hangs.starts_with("a:1: it accepts connections but does not answer"), "{hangs}");
+    }
+}

@@ -1,0 +1,89 @@
+//! Messages for access tokens, with which other machines use the store. These calls are a Solder extension.
+
+use solder_base::types::Bytes;
+
+use super::ResponseHeader;
+
+calls! {
+    "/v3/cluster/access" = Write CLUSTER.Access: AccessNewRequest => AccessNewResponse;
+    "/v3/cluster/access/list" = Read CLUSTER.AccessList: AccessListRequest => AccessListResponse;
+    "/v3/cluster/access/revoke" = Write CLUSTER.AccessRevoke: AccessEndRequest => AccessEndResponse;
+    "/v3/cluster/access/own" = Read CLUSTER.AccessOwn: AccessOwnRequest => AccessOwnResponse;
+}
+
+message! {
+    pub struct AccessNewRequest {
+        name: String = 1,
+        read_only: bool = 2,
+        /// Limits the token to keys with this prefix. Empty allows all keys.
+        prefix: Bytes = 3,
+        /// The lifetime in seconds. 0 means that the token never expires.
+        ttl: i64 = 4 "TTL",
+    }
+
+    pub struct AccessNewResponse {
+        header: Option<ResponseHeader> = 1,
+        /// The URL for `solder login`. It contains the secret.
+        url: String = 2,
+        /// The granted lifetime in seconds. 0 means that the token never expires.
+        ttl: i64 = 3 "TTL",
+        /// A URL that opens the web UI. It contains a one-time code.
+        page: String = 4,
+    }
+
+    pub struct AccessListRequest {}
+
+    /// An access token that is still valid. Its secret is returned only when the token is created.
+    pub struct AccessStatus {
+        name: String = 1,
+        read_only: bool = 2,
+        prefix: Bytes = 3,
+        /// The remaining seconds; -1: it does not expire.
+        ttl: i64 = 4 "TTL",
+    }
+
+    pub struct AccessListResponse {
+        header: Option<ResponseHeader> = 1,
+        accesses: Vec<AccessStatus> = 2,
+    }
+
+    pub struct AccessRevokeRequest {
+        name: String = 1,
+    }
+
+    pub struct AccessRevokeResponse {
+        header: Option<ResponseHeader> = 1,
+    }
+
+    /// The current form of `AccessRevokeRequest`. It is a separate type, because adding a field would break programs
+    /// that name every field of the old type. `AccessEndResponse` exists for the same reason.
+    pub struct AccessEndRequest {
+        name: String = 1,
+        /// Remove the wires that the response lists.
+        wires: bool = 2,
+    }
+
+    pub struct AccessEndResponse {
+        header: Option<ResponseHeader> = 1,
+        /// The wires to outputs that the token could control, regardless of which client created them. They keep
+        /// working unless the request set `wires`.
+        wires: Vec<WireEnds> = 2,
+        /// Boards that are offline or out of date. They accept the token until they catch up.
+        unaware: Vec<String> = 3,
+    }
+
+    /// Two devices, each as `BOARD/NAME`. For a schedule, `input` is `schedule`.
+    pub struct WireEnds {
+        input: String = 1,
+        output: String = 2,
+    }
+
+    /// Asks a board for the credential with which commands on it reach the other boards.
+    pub struct AccessOwnRequest {}
+
+    pub struct AccessOwnResponse {
+        header: Option<ResponseHeader> = 1,
+        /// A login URL like `AccessNewResponse::url`. Empty if the other boards do not serve clients over HTTPS.
+        url: String = 2,
+    }
+}

@@ -1,0 +1,140 @@
+//! Messages for authentication: users, roles and logins.
+
+use solder_base::types::Bytes;
+
+use super::{PermissionType, ResponseHeader};
+
+calls! {
+    "/v3/auth/status" = Read AUTH.AuthStatus: AuthStatusRequest => AuthStatusResponse;
+    "/v3/auth/enable" = Write AUTH.AuthEnable: AuthEnableRequest => AuthChangeResponse;
+    "/v3/auth/disable" = Write AUTH.AuthDisable: AuthDisableRequest => AuthChangeResponse;
+    "/v3/auth/authenticate" = Read AUTH.Authenticate: AuthenticateRequest => AuthenticateResponse;
+    "/v3/auth/user/add" = Write AUTH.UserAdd: AuthUserAddRequest => AuthChangeResponse;
+    "/v3/auth/user/get" = Read AUTH.UserGet: AuthUserGetRequest => AuthUserGetResponse;
+    "/v3/auth/user/list" = Read AUTH.UserList: AuthUserListRequest => AuthUserListResponse;
+    "/v3/auth/user/delete" = Write AUTH.UserDelete: AuthUserDeleteRequest => AuthChangeResponse;
+    "/v3/auth/user/changepw" = Write AUTH.UserChangePassword: AuthUserChangePasswordRequest => AuthChangeResponse;
+    "/v3/auth/user/grant" = Write AUTH.UserGrantRole: AuthUserGrantRoleRequest => AuthChangeResponse;
+    "/v3/auth/user/revoke" = Write AUTH.UserRevokeRole: AuthUserRevokeRoleRequest => AuthChangeResponse;
+    "/v3/auth/role/add" = Write AUTH.RoleAdd: AuthRoleAddRequest => AuthChangeResponse;
+    "/v3/auth/role/get" = Read AUTH.RoleGet: AuthRoleGetRequest => AuthRoleGetResponse;
+    "/v3/auth/role/list" = Read AUTH.RoleList: AuthRoleListRequest => AuthRoleListResponse;
+    "/v3/auth/role/delete" = Write AUTH.RoleDelete: AuthRoleDeleteRequest => AuthChangeResponse;
+    "/v3/auth/role/grant" = Write AUTH.RoleGrantPermission: AuthRoleGrantPermissionRequest => AuthChangeResponse;
+    "/v3/auth/role/revoke" = Write AUTH.RoleRevokePermission: AuthRoleRevokePermissionRequest => AuthChangeResponse;
+}
+
+message! {
+    pub struct AuthEnableRequest {}
+
+    pub struct AuthDisableRequest {}
+
+    pub struct AuthStatusRequest {}
+
+    pub struct AuthStatusResponse {
+        header: Option<ResponseHeader> = 1,
+        enabled: bool = 2,
+        auth_revision: u64 = 3 "authRevision",
+    }
+
+    pub struct AuthenticateRequest {
+        name: String = 1,
+        password: String = 2,
+    }
+
+    pub struct AuthenticateResponse {
+        header: Option<ResponseHeader> = 1,
+        token: String = 2,
+    }
+
+    /// The response to every change of users and roles.
+    pub struct AuthChangeResponse {
+        header: Option<ResponseHeader> = 1,
+    }
+
+    pub struct UserAddOptions {
+        no_password: bool = 1,
+    }
+
+    pub struct AuthUserAddRequest {
+        name: String = 1,
+        password: String = 2,
+        options: Option<UserAddOptions> = 3,
+    }
+
+    pub struct AuthUserGetRequest {
+        name: String = 1,
+    }
+
+    pub struct AuthUserGetResponse {
+        header: Option<ResponseHeader> = 1,
+        roles: Vec<String> = 2,
+    }
+
+    pub struct AuthUserListRequest {}
+
+    pub struct AuthUserListResponse {
+        header: Option<ResponseHeader> = 1,
+        users: Vec<String> = 2,
+    }
+
+    pub struct AuthUserDeleteRequest {
+        name: String = 1,
+    }
+
+    pub struct AuthUserChangePasswordRequest {
+        name: String = 1,
+        password: String = 2,
+    }
+
+    pub struct AuthUserGrantRoleRequest {
+        user: String = 1,
+        role: String = 2,
+    }
+
+    pub struct AuthUserRevokeRoleRequest {
+        name: String = 1,
+        role: String = 2,
+    }
+
+    pub struct AuthRoleAddRequest {
+        name: String = 1,
+    }
+
+    pub struct AuthRoleGetRequest {
+        role: String = 1,
+    }
+
+    pub struct Permission {
+        perm_type: PermissionType = 1 "permType",
+        key: Bytes = 2,
+        range_end: Bytes = 3,
+    }
+
+    pub struct AuthRoleGetResponse {
+        header: Option<ResponseHeader> = 1,
+        perm: Vec<Permission> = 2,
+    }
+
+    pub struct AuthRoleListRequest {}
+
+    pub struct AuthRoleListResponse {
+        header: Option<ResponseHeader> = 1,
+        roles: Vec<String> = 2,
+    }
+
+    pub struct AuthRoleDeleteRequest {
+        role: String = 1,
+    }
+
+    pub struct AuthRoleGrantPermissionRequest {
+        name: String = 1,
+        perm: Option<Permission> = 2,
+    }
+
+    pub struct AuthRoleRevokePermissionRequest {
+        role: String = 1,
+        key: Bytes = 2,
+        range_end: Bytes = 3,
+    }
+}

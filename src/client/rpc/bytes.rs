@@ -1,0 +1,136 @@
+//! Encodes and decodes `bytes` fields, which are base64 strings in JSON.
+
+use ::base64::{
+    Engine,
+    alphabet::{Alphabet, STANDARD, URL_SAFE},
+    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
+};
+use solder_base::types::Bytes;
+
+use super::{
+    proto::{Malformed, Wire},
+    scalar::{self, Scalar, scalar_value},
+};
+
+const fn engine(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpose {
+    // Go's decoder ignores unused bits at the end.
+    let config = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
+    GeneralPurpose::new(alphabet, config.with_decode_padding_mode(padding))
+}
+
+static PADDED: GeneralPurpose = engine(&STANDARD, DecodePaddingMode::RequireCanonical);
+static BARE: GeneralPurpose = engine(&STANDARD, DecodePaddingMode::RequireNone);
+static URL_PADDED: GeneralPurpose = engine(&URL_SAFE, DecodePaddingMode::RequireCanonical);
+static URL_BARE: GeneralPurpose = engine(&URL_SAFE, DecodePaddingMode::RequireNone);
+
+impl Scalar for Bytes {
+    const KIND: &'static str = "bytes";
+
+    /// Decodes as protobuf-go does. It uses the URL-safe alphabet if `-` or `_` occurs, and expects no padding if the
+    /// length is not a multiple of four. Like Go's decoder, it skips newlines.
+    fn from_text(text: &str) -> Option<Bytes> {
+        let bytes = text.as_bytes();
+        let url = bytes.iter().any(|byte| matches!(byte, b'-' | b'_'));
+        let engine = match (url, bytes.len() % 4) {
+            (false, 0) => &PADDED,
+            (false, _) => &BARE,
+            (true, 0) => &URL_PADDED,
+            (true, _) => &URL_BARE,
+        };
+        if bytes.iter().any(|byte| matches!(byte, b'\n' | b'\r')) {
+            return decode(engine, text.replace(['\n', '\r'], "").as_bytes());
+        }
+        decode(engine, bytes)
+    }
+
+    const IS_NUMBER: bool = false;
+
+    fn from_wire(wire: Wire<'_>) -> Result<Bytes, Malformed> {
+        Ok(scalar::bytes(wire)?.into())
+    }
+
+    fn wire(&self) -> Wire<'_> {
+        Wire::from(&**self)
+    }
+}
+
+/// Decodes short strings, the common case, on the stack so that only the result is allocated.
+fn decode(engine: &GeneralPurpose, text: &[u8]) -> Option<Bytes> {
+    let mut short = [0; 384];
+    if text.len() <= 512 {
+        let len = engine.decode_slice_unchecked(text, &mut short).ok()?;
+        return Some(short[..len].into());
+    }
+    engine.decode(text).ok().map(Bytes::from)
+}
+
+scalar_value!(Bytes, |bytes| bytes.is_empty(), |bytes, out, F| base64(out, bytes));
+
+/// Appends `bytes` as a quoted base64 string.
+pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
+    let len = ::base64::encoded_len(bytes.len(), true).expect("what is in memory has a length in base64");
+    out.push(b'"');
+    let start = out.len();
+    out.resize(start + len, 0);
+    PADDED.encode_slice(bytes, &mut out[start..]).expect("room was made for it");
+    out.push(b'"');
+}
+
+/// The input bytes per chunk in `base64_pieces`. It is a multiple of three, so that only the last chunk is padded.
+const PIECE_BYTES: usize = 48 << 10;
+
+/// Encodes a large value as base64 in chunks, without quotes.
+pub fn base64_pieces(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    bytes.chunks(PIECE_BYTES).map(|piece| PADDED.encode(piece).into_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_read() {
+        let good: [(&str, &[u8]); 12] = [
+            ("", b""),
+            ("YQ==", b"a"),
+            ("YQ", b"a"),
+            ("YR==", b"a"),
+            ("+/8=", b"\xfb\xff"),
+            ("+/8", b"\xfb\xff"),
+            ("-_8=", b"\xfb\xff"),
+            ("-_8", b"\xfb\xff"),
+            ("YWJj", b"abc"),
+            ("YWJj\n", b"abc"),
+            ("YW\nJj", b"abc"),
+            ("YW\r\nI", b"ab"),
+        ];
+        for (text, bytes) in good {
+            assert_eq!(Bytes::from_text(text), Some(bytes.into()), "{text:?}");
+        }
+        let bad = ["+_8=", "+/8==", "+\n/8=", " +/8=", "+/8= ", "***", "A", "AB=C", "YQ=", "====", "é"];
+        for text in bad {
+            assert_eq!(Bytes::from_text(text), None, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn pieces_are_one_string() {
+        for len in [0, 1, PIECE_BYTES - 1, PIECE_BYTES, PIECE_BYTES + 1, 3 * PIECE_BYTES + 2] {
+            let bytes: Vec<u8> = (0..len).map(|index| (index * 7) as u8).collect();
+            let (mut whole, pieces) = (Vec::new(), base64_pieces(&bytes).collect::<Vec<_>>().concat());
+            base64(&mut whole, &bytes);
+            assert!(pieces == whole[1..whole.len() - 1], "{len}");
+        }
+    }
+
+    #[test]
+    fn every_length_comes_back() {
+        for len in 0..1030 {
+            let bytes: Vec<u8> = (0..len).map(|index| (index * 7) as u8).collect();
+            let mut text = Vec::new();
+            base64(&mut text, &bytes);
+            let text = std::str::from_utf8(&text).unwrap();
+            assert_eq!(Bytes::from_text(&text[1..text.len() - 1]), Some(bytes.into()), "{len}");
+        }
+    }
+}

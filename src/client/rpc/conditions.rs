@@ -1,0 +1,174 @@
+//! Health as data. `solder status`, the web UI and `/metrics` all render from conditions.
+//!
+//! Codes are stable, and `docs/troubleshooting.md` has an entry for each. The texts are for people and may change.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use solder_base::types::{NodeId, notes};
+
+use super::ResponseHeader;
+
+calls! {
+    "/v3/maintenance/conditions" = Read MAINTENANCE.Conditions: ConditionsRequest => ConditionsResponse;
+}
+
+message! {
+    /// Asks a member for the conditions that it knows of locally. It responds immediately, with or without a leader.
+    pub struct ConditionsRequest {}
+
+    #[non_exhaustive]
+    pub struct ConditionsResponse {
+        header: Option<ResponseHeader> = 1,
+        conditions: Vec<Condition> = 2,
+    }
+
+    /// Something that an operator should know.
+    #[derive(Serialize, Deserialize)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Condition {
+        code: String = 1,
+        /// `error`, `warning` or `info`.
+        severity: String = 2,
+        /// `cluster`, or the name of a board, device, service or task.
+        subject: String = 3,
+        /// The member's ID in hexadecimal, if the subject is a board.
+        member: String = 4,
+        details: String = 5,
+        /// What to do, with commands in backticks. Empty if waiting is enough.
+        fix: String = 6,
+    }
+}
+
+/// A kind of condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Code {
+    name: &'static str,
+    severity: &'static str,
+}
+
+macro_rules! codes {
+    ($($severity:ident { $($constant:ident = $name:literal,)* })*) => {
+        $($(pub const $constant: Code = Code { name: $name, severity: stringify!($severity) };)*)*
+        /// The name and severity of every code.
+        pub const ALL: &[(&str, &str)] = &[$($(($name, stringify!($severity)),)*)*];
+    };
+}
+
+codes! {
+    error {
+        SERVER_DOWN = "server-down",
+        NO_QUORUM = "no-quorum",
+        NO_LEADER = "no-leader",
+        LEADER_UNREACHABLE = "leader-unreachable",
+        FORMING = "forming",
+        CLUSTER_REPLACED = "cluster-replaced",
+        CLUSTER_SPLIT = "cluster-split",
+        DISK_FULL = "disk-full",
+        BOARD_STALLED = "board-stalled",
+        ALARM_NOSPACE = "alarm-nospace",
+        ALARM_CORRUPT = "alarm-corrupt",
+        DEVICES_NOT_RUNNING = "devices-not-running",
+        SERVICES_NOT_RUNNING = "services-not-running",
+        SERVICES_MISSING = "services-missing",
+        MQTT_NOT_RUNNING = "mqtt-not-running",
+        DEVICE_FAILED = "device-failed",
+        SERVICE_DOWN = "service-down",
+        TASK_FAILED = "task-failed",
+    }
+    warning {
+        BOARD_OFFLINE = "board-offline",
+        BOARD_UNRESPONSIVE = "board-unresponsive",
+        OLD_BOARD_ONLINE = "old-board-online",
+        FORCE_NEW_CLUSTER_SET = "force-new-cluster-set",
+        DISK_SLOW = "disk-slow",
+        CARD_WEAR = "card-wear",
+        STORAGE_UNSAFE = "storage-unsafe",
+        STORAGE_ROLLED_BACK = "storage-rolled-back",
+        OTHER_DATA_DIR = "other-data-dir",
+        PEERS_DISCONNECTED = "peers-disconnected",
+        DUPLICATE_PEER_URL = "duplicate-peer-url",
+        TIMEOUTS_TOO_SHORT = "timeouts-too-short",
+        ADDRESS_MISSING = "address-missing",
+        DISCOVERY_IGNORED = "discovery-ignored",
+        OTHER_CLUSTER_NEARBY = "other-cluster-nearby",
+        NOT_REPLACED = "not-replaced",
+        HTTP_OPEN = "http-open",
+        HTTPS_NO_CERTIFICATE = "https-no-certificate",
+        HTTPS_NOT_LISTENING = "https-not-listening",
+        CLOCK_NOT_SET = "clock-not-set",
+        AUTOMATION_BROKEN = "automation-broken",
+        ALERT_FAILED = "alert-failed",
+        OTHER = "other",
+    }
+    info {
+        NO_FAILOVER = "no-failover",
+        STARTING = "starting",
+        CATCHING_UP = "catching-up",
+        SENDING_STORE = "sending-store",
+        DEVICE_THROTTLED = "device-throttled",
+    }
+}
+
+impl ConditionsResponse {
+    pub fn new(header: ResponseHeader, conditions: Vec<Condition>) -> ConditionsResponse {
+        ConditionsResponse { header: Some(header), conditions }
+    }
+}
+
+impl Code {
+    /// Creates a condition whose subject is the cluster.
+    pub fn with(self, details: impl Into<String>, fix: impl Into<String>) -> Condition {
+        let [code, severity, subject, member] = [self.name, self.severity, "cluster", ""].map(str::to_owned);
+        Condition { code, severity, subject, member, details: details.into(), fix: fix.into() }
+    }
+}
+
+impl Condition {
+    pub fn is(&self, code: Code) -> bool {
+        self.code == code.name
+    }
+
+    pub fn needs_attention(&self) -> bool {
+        self.severity != "info"
+    }
+
+    /// Tells whether this is why the member cannot commit writes.
+    pub fn blocks_writes(&self) -> bool {
+        [NO_QUORUM, NO_LEADER, LEADER_UNREACHABLE, FORMING, CLUSTER_REPLACED]
+            .iter()
+            .any(|code| self.is(*code))
+    }
+
+    /// Tells whether the board misses changes although it is online.
+    pub fn makes_stale(&self) -> bool {
+        [DISK_FULL, BOARD_STALLED, CATCHING_UP, STORAGE_ROLLED_BACK].iter().any(|code| self.is(*code))
+    }
+
+    #[doc(hidden)]
+    pub fn about_board(self, id: NodeId, name: String) -> Condition {
+        Condition { subject: name, member: id.to_string(), ..self }
+    }
+
+    /// Converts a status note to a condition. Version 0.2.0 and older report only such sentences.
+    #[doc(hidden)]
+    pub fn from_note(note: &str) -> Condition {
+        let known = [
+            (notes::NO_LEADER, NO_LEADER),
+            (notes::WAITING_FOR, FORMING),
+            (notes::MISSING_VOTERS, BOARD_OFFLINE),
+            (notes::SENDING, SENDING_STORE),
+            ("--discovery is ignored", DISCOVERY_IGNORED),
+        ];
+        let found = known.iter().find(|(start, _)| note.starts_with(start));
+        found.map_or(OTHER, |(_, code)| *code).with(note, "")
+    }
+}
+
+/// One line for logs, error messages and the `notes` of a status.
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}{}", self.details, if self.fix.is_empty() { "" } else { ": " }, self.fix)
+    }
+}

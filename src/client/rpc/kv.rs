@@ -1,0 +1,219 @@
+//! Messages of the KV service: ranges, puts, deletes, transactions and compaction.
+
+use std::iter::once;
+
+use solder_base::types::Bytes;
+
+use super::{
+    CompareResult, CompareTarget, SortOrder, SortTarget, base64, base64_pieces, member, proto::Writer,
+};
+
+calls! {
+    "/v3/kv/range" = Read KV.Range: RangeRequest => RangeResponse;
+    "/v3/kv/put" = Write KV.Put: PutRequest => PutResponse;
+    "/v3/kv/deleterange" = Write KV.DeleteRange: DeleteRangeRequest => DeleteRangeResponse;
+    "/v3/kv/txn" = Write KV.Txn: TxnRequest => TxnResponse;
+    "/v3/kv/compaction" = Write KV.Compact: CompactionRequest => CompactionResponse;
+}
+
+message! {
+    pub struct ResponseHeader {
+        cluster_id: u64 = 1,
+        member_id: u64 = 2,
+        revision: i64 = 3,
+        raft_term: u64 = 4,
+    }
+
+    pub struct KeyValue {
+        key: Bytes = 1,
+        create_revision: i64 = 2,
+        mod_revision: i64 = 3,
+        version: i64 = 4,
+        value: Bytes = 5,
+        lease: i64 = 6,
+    }
+}
+
+/// A `KeyValue` that borrows its bytes, for encoding only. Its JSON and protobuf forms match those of `KeyValue`.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyValueAt<'a> {
+    pub key: &'a [u8],
+    pub create_revision: i64,
+    pub mod_revision: i64,
+    pub version: i64,
+    pub value: &'a [u8],
+    pub lease: i64,
+}
+
+impl<'a> KeyValueAt<'a> {
+    pub fn write(&self, out: &mut Vec<u8>) {
+        self.write_before_value(out);
+        member_base64(out, "\"value\":", self.value);
+        self.write_after_value(out);
+    }
+
+    fn write_before_value(&self, out: &mut Vec<u8>) {
+        out.push(b'{');
+        member_base64(out, "\"key\":", self.key);
+        member(out, "\"create_revision\":", &self.create_revision);
+        member(out, "\"mod_revision\":", &self.mod_revision);
+        member(out, "\"version\":", &self.version);
+    }
+
+    fn write_after_value(&self, out: &mut Vec<u8>) {
+        member(out, "\"lease\":", &self.lease);
+        out.push(b'}');
+    }
+
+    /// Writes the fields in their protobuf form.
+    pub fn put_fields(&self, out: &mut Writer) {
+        out.given_bytes(1, self.key);
+        out.given(2, self.create_revision as u64);
+        out.given(3, self.mod_revision as u64);
+        out.given(4, self.version as u64);
+        out.given_bytes(5, self.value);
+        out.given(6, self.lease as u64);
+    }
+
+    /// The number of bytes that `write` produces.
+    pub fn written_bytes(&self) -> usize {
+        let mut others = Vec::new();
+        KeyValueAt { value: b"", ..*self }.write(&mut others);
+        match self.value.len() {
+            0 => others.len(),
+            bytes => others.len() + ",\"value\":\"\"".len() + bytes.div_ceil(3) * 4,
+        }
+    }
+
+    /// Like `write`, but yields the JSON in chunks, to avoid a full copy of a large value. The value must not be empty.
+    pub fn pieces(self) -> impl Iterator<Item = Vec<u8>> + 'a {
+        let (mut before, mut after) = (Vec::new(), vec![b'"']);
+        self.write_before_value(&mut before);
+        super::key(&mut before, "\"value\":");
+        before.push(b'"');
+        self.write_after_value(&mut after);
+        once(before).chain(base64_pieces(self.value)).chain(once(after))
+    }
+}
+
+fn member_base64(out: &mut Vec<u8>, key: &str, bytes: &[u8]) {
+    if !bytes.is_empty() {
+        super::key(out, key);
+        base64(out, bytes);
+    }
+}
+
+message! {
+    pub struct RangeRequest {
+        key: Bytes = 1,
+        range_end: Bytes = 2,
+        limit: i64 = 3,
+        revision: i64 = 4,
+        sort_order: SortOrder = 5,
+        sort_target: SortTarget = 6,
+        serializable: bool = 7,
+        keys_only: bool = 8,
+        count_only: bool = 9,
+        min_mod_revision: i64 = 10,
+        max_mod_revision: i64 = 11,
+        min_create_revision: i64 = 12,
+        max_create_revision: i64 = 13,
+    }
+
+    pub struct RangeResponse {
+        header: Option<ResponseHeader> = 1,
+        kvs: Vec<KeyValue> = 2,
+        more: bool = 3,
+        count: i64 = 4,
+    }
+
+    pub struct PutRequest {
+        key: Bytes = 1,
+        value: Bytes = 2,
+        lease: i64 = 3,
+        prev_kv: bool = 4,
+        ignore_value: bool = 5,
+        ignore_lease: bool = 6,
+    }
+
+    pub struct PutResponse {
+        header: Option<ResponseHeader> = 1,
+        prev_kv: Option<KeyValue> = 2,
+    }
+
+    pub struct DeleteRangeRequest {
+        key: Bytes = 1,
+        range_end: Bytes = 2,
+        prev_kv: bool = 3,
+    }
+
+    pub struct DeleteRangeResponse {
+        header: Option<ResponseHeader> = 1,
+        deleted: i64 = 2,
+        prev_kvs: Vec<KeyValue> = 3,
+    }
+
+    pub struct Compare {
+        result: CompareResult = 1,
+        target: CompareTarget = 2,
+        key: Bytes = 3,
+        operand: CompareOperand = 0,
+        range_end: Bytes = 64,
+    }
+}
+
+oneof! {
+    /// The value to compare with, etcd's `target_union`.
+    part enum CompareOperand {
+        Version(i64) = 4 "version",
+        CreateRevision(i64) = 5 "create_revision",
+        ModRevision(i64) = 6 "mod_revision",
+        Value(Bytes) = 7 "value",
+        Lease(i64) = 8 "lease",
+    }
+}
+
+message! {
+    pub struct TxnRequest {
+        compare: Vec<Compare> = 1,
+        success: Vec<RequestOp> = 2,
+        failure: Vec<RequestOp> = 3,
+    }
+}
+
+oneof! {
+    message enum RequestOp {
+        Range(RangeRequest) = 1 "request_range",
+        Put(PutRequest) = 2 "request_put",
+        DeleteRange(DeleteRangeRequest) = 3 "request_delete_range",
+        Txn(TxnRequest) = 4 "request_txn",
+    }
+}
+
+message! {
+    pub struct TxnResponse {
+        header: Option<ResponseHeader> = 1,
+        succeeded: bool = 2,
+        responses: Vec<ResponseOp> = 3,
+    }
+}
+
+oneof! {
+    message enum ResponseOp {
+        Range(RangeResponse) = 1 "response_range",
+        Put(PutResponse) = 2 "response_put",
+        DeleteRange(DeleteRangeResponse) = 3 "response_delete_range",
+        Txn(TxnResponse) = 4 "response_txn",
+    }
+}
+
+message! {
+    pub struct CompactionRequest {
+        revision: i64 = 1,
+        physical: bool = 2,
+    }
+
+    pub struct CompactionResponse {
+        header: Option<ResponseHeader> = 1,
+    }
+}

@@ -1,0 +1,72 @@
+//! Messages of the Lease service.
+
+use solder_base::types::Bytes;
+
+use super::ResponseHeader;
+
+calls! {
+    "/v3/lease/grant" = Write LEASE.LeaseGrant: LeaseGrantRequest => LeaseGrantResponse;
+    "/v3/lease/revoke" = Write LEASE.LeaseRevoke: LeaseRevokeRequest => LeaseRevokeResponse;
+    "/v3/lease/timetolive" = Read LEASE.LeaseTimeToLive: LeaseTimeToLiveRequest => LeaseTimeToLiveResponse;
+    "/v3/lease/leases" = Read LEASE.LeaseLeases: LeaseLeasesRequest => LeaseLeasesResponse;
+}
+
+calls! { streams:
+    "/v3/lease/keepalive" = BidiStream LEASE.LeaseKeepAlive: LeaseKeepAliveRequest => LeaseKeepAliveResponse;
+}
+
+message! {
+    pub struct LeaseGrantRequest {
+        ttl: i64 = 1 "TTL",
+        id: i64 = 2 "ID",
+    }
+
+    pub struct LeaseGrantResponse {
+        header: Option<ResponseHeader> = 1,
+        id: i64 = 2 "ID",
+        ttl: i64 = 3 "TTL",
+        error: String = 4,
+    }
+
+    pub struct LeaseRevokeRequest {
+        id: i64 = 1 "ID",
+    }
+
+    pub struct LeaseRevokeResponse {
+        header: Option<ResponseHeader> = 1,
+    }
+
+    pub struct LeaseKeepAliveRequest {
+        id: i64 = 1 "ID",
+    }
+
+    pub struct LeaseKeepAliveResponse {
+        header: Option<ResponseHeader> = 1,
+        id: i64 = 2 "ID",
+        ttl: i64 = 3 "TTL",
+    }
+
+    pub struct LeaseTimeToLiveRequest {
+        id: i64 = 1 "ID",
+        keys: bool = 2,
+    }
+
+    pub struct LeaseTimeToLiveResponse {
+        header: Option<ResponseHeader> = 1,
+        id: i64 = 2 "ID",
+        ttl: i64 = 3 "TTL",
+        granted_ttl: i64 = 4 "grantedTTL",
+        keys: Vec<Bytes> = 5,
+    }
+
+    pub struct LeaseLeasesRequest {}
+
+    pub struct LeaseStatus {
+        id: i64 = 1 "ID",
+    }
+
+    pub struct LeaseLeasesResponse {
+        header: Option<ResponseHeader> = 1,
+        leases: Vec<LeaseStatus> = 2,
+    }
+}

@@ -1,0 +1,84 @@
+//! Messages for locks and elections: `v3lockpb` and `v3electionpb`.
+
+use solder_base::types::Bytes;
+
+use super::{KeyValue, ResponseHeader};
+
+calls! {
+    "/v3/lock/lock" = Write LOCK.Lock: LockRequest => LockResponse;
+    "/v3/lock/unlock" = Write LOCK.Unlock: UnlockRequest => UnlockResponse;
+    "/v3/election/campaign" = Write ELECTION.Campaign: CampaignRequest => CampaignResponse;
+    "/v3/election/proclaim" = Write ELECTION.Proclaim: ProclaimRequest => ProclaimResponse;
+    "/v3/election/leader" = Read ELECTION.Leader: LeaderRequest => LeaderResponse;
+    "/v3/election/resign" = Write ELECTION.Resign: ResignRequest => ResignResponse;
+}
+
+calls! { streams:
+    "/v3/election/observe" = ServerStream ELECTION.Observe: LeaderRequest => LeaderResponse;
+}
+
+message! {
+    pub struct LockRequest {
+        name: Bytes = 1,
+        lease: i64 = 2,
+    }
+
+    pub struct LockResponse {
+        header: Option<ResponseHeader> = 1,
+        key: Bytes = 2,
+    }
+
+    pub struct UnlockRequest {
+        key: Bytes = 1,
+    }
+
+    pub struct UnlockResponse {
+        header: Option<ResponseHeader> = 1,
+    }
+
+    pub struct CampaignRequest {
+        name: Bytes = 1,
+        lease: i64 = 2,
+        value: Bytes = 3,
+    }
+
+    pub struct CampaignResponse {
+        header: Option<ResponseHeader> = 1,
+        leader: Option<LeaderKey> = 2,
+    }
+
+    /// Proof of leadership, which a leader sends to change its value or to resign.
+    pub struct LeaderKey {
+        name: Bytes = 1,
+        key: Bytes = 2,
+        /// The key's create revision.
+        rev: i64 = 3,
+        lease: i64 = 4,
+    }
+
+    pub struct ProclaimRequest {
+        leader: Option<LeaderKey> = 1,
+        value: Bytes = 2,
+    }
+
+    pub struct ProclaimResponse {
+        header: Option<ResponseHeader> = 1,
+    }
+
+    pub struct LeaderRequest {
+        name: Bytes = 1,
+    }
+
+    pub struct LeaderResponse {
+        header: Option<ResponseHeader> = 1,
+        kv: Option<KeyValue> = 2,
+    }
+
+    pub struct ResignRequest {
+        leader: Option<LeaderKey> = 1,
+    }
+
+    pub struct ResignResponse {
+        header: Option<ResponseHeader> = 1,
+    }
+}

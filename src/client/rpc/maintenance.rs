@@ -1,0 +1,131 @@
+//! Messages of the Maintenance service: status, alarms, defragmentation, hashes and snapshots.
+
+use solder_base::types::Bytes;
+
+use super::{AlarmAction, AlarmType, Condition, DowngradeAction, ResponseHeader, conditions::FORMING};
+
+calls! {
+    "/v3/maintenance/alarm" = Write MAINTENANCE.Alarm: AlarmRequest => AlarmResponse;
+    "/v3/maintenance/status" = Read MAINTENANCE.Status: StatusRequest => StatusResponse;
+    "/v3/maintenance/defragment" = Write MAINTENANCE.Defragment: DefragmentRequest => DefragmentResponse;
+    "/v3/maintenance/hash" = Read MAINTENANCE.Hash: HashRequest => HashResponse;
+    "/v3/maintenance/hashkv" = Read MAINTENANCE.HashKV: HashKVRequest => HashKVResponse;
+    "/v3/maintenance/transfer-leadership" = Write MAINTENANCE.MoveLeader: MoveLeaderRequest => MoveLeaderResponse;
+    "/v3/maintenance/downgrade" = Write MAINTENANCE.Downgrade: DowngradeRequest => DowngradeResponse;
+}
+
+calls! { streams:
+    "/v3/maintenance/snapshot" = ServerStream MAINTENANCE.Snapshot: FullSnapshotRequest => SnapshotResponse;
+}
+
+message! {
+    pub struct AlarmRequest {
+        action: AlarmAction = 1,
+        member_id: u64 = 2 "memberID",
+        alarm: AlarmType = 3,
+    }
+
+    pub struct AlarmMember {
+        member_id: u64 = 1 "memberID",
+        alarm: AlarmType = 2,
+    }
+
+    pub struct AlarmResponse {
+        header: Option<ResponseHeader> = 1,
+        alarms: Vec<AlarmMember> = 2,
+    }
+
+    pub struct StatusRequest {}
+
+    pub struct StatusResponse {
+        header: Option<ResponseHeader> = 1,
+        version: String = 2,
+        db_size: i64 = 3 "dbSize",
+        leader: u64 = 4,
+        raft_index: u64 = 5 "raftIndex",
+        raft_term: u64 = 6 "raftTerm",
+        raft_applied_index: u64 = 7 "raftAppliedIndex",
+        errors: Vec<String> = 8,
+        db_size_in_use: i64 = 9 "dbSizeInUse",
+        is_learner: bool = 10 "isLearner",
+        /// The member's conditions as sentences, for older versions and existing programs. Solder extension.
+        notes: Vec<String> = 1001,
+        /// How much the board writes to its SD card. Absent until it has run long enough to measure. Solder extension.
+        wear: Option<Wear> = 1002,
+    }
+
+    pub struct Wear {
+        bytes_per_day: i64 = 1 "bytesPerDay",
+        /// The write rate as a sentence, with its effect on the SD card's lifetime.
+        text: String = 2,
+    }
+}
+
+impl StatusResponse {
+    /// The note that says why the cluster commits nothing. New programs should use `Client::conditions`.
+    pub fn undecided(&self) -> Option<&str> {
+        self.notes.iter().map(String::as_str).find(|note| Condition::from_note(note).blocks_writes())
+    }
+
+    /// The note that says how many boards a new cluster still waits for.
+    pub fn founding(&self) -> Option<&str> {
+        self.notes.iter().map(String::as_str).find(|note| Condition::from_note(note).is(FORMING))
+    }
+}
+
+message! {
+    pub struct DefragmentRequest {}
+
+    pub struct DefragmentResponse {
+        header: Option<ResponseHeader> = 1,
+    }
+
+    pub struct HashRequest {}
+
+    pub struct HashResponse {
+        header: Option<ResponseHeader> = 1,
+        hash: u32 = 2,
+    }
+
+    pub struct HashKVRequest {
+        revision: i64 = 1,
+    }
+
+    pub struct HashKVResponse {
+        header: Option<ResponseHeader> = 1,
+        hash: u32 = 2,
+        compact_revision: i64 = 3,
+    }
+
+    pub struct SnapshotRequest {}
+
+    /// Like `SnapshotRequest`, but the snapshot includes the cluster's invitations if `authority` is a valid proof from
+    /// `AuthorityCopy::proof`. Solder extension.
+    pub struct FullSnapshotRequest {
+        authority: Bytes = 1001,
+    }
+
+    pub struct SnapshotResponse {
+        header: Option<ResponseHeader> = 1,
+        remaining_bytes: u64 = 2,
+        blob: Bytes = 3,
+    }
+
+    pub struct MoveLeaderRequest {
+        target_id: u64 = 1 "targetID",
+    }
+
+    pub struct MoveLeaderResponse {
+        header: Option<ResponseHeader> = 1,
+    }
+
+    pub struct DowngradeRequest {
+        action: DowngradeAction = 1,
+        version: String = 2,
+    }
+
+    pub struct DowngradeResponse {
+        header: Option<ResponseHeader> = 1,
+        version: String = 2,
+    }
+}

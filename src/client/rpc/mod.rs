@@ -1,0 +1,71 @@
+//! The messages of etcd's v3 API as plain structs, and their JSON form as etcd's gateway reads and writes it.
+//!
+//! ```text
+//!   {"key":"Zm9v","limit":"10"}  --decode-->  RangeRequest { key: b"foo", limit: 10, .. }
+//!   KeyValue { key: b"foo", mod_revision: 7, .. }  --encode-->  {"key":"Zm9v","mod_revision":"7"}
+//! ```
+//!
+//! | | written | read |
+//! |---|---|---|
+//! | 64-bit numbers | decimal strings | strings or numbers, `"1e1"` and `1.0` too |
+//! | bytes | base64, standard, padded | standard or url-safe, padded or not |
+//! | enums | names | names (unknown ones are zero) or numbers (unknown ones are kept) |
+//! | names of fields | as in etcd's rpc.proto | these, or in lowerCamelCase |
+//! | zero or empty values | not written, except for a member of a oneof | as if absent; so is `null` |
+//!
+//! Fields are written in the order of the proto file. Unknown fields are skipped; a field that is given twice is refused.
+//! Decoding never recurses deeper than serde_json's limit of 128 levels.
+//!
+//! Each file of messages starts by declaring its calls, with their routes and their request and response types (see
+//! `call`). `proto` implements the protobuf form, for gRPC.
+//!
+//! This module only encodes and decodes. It does no I/O, and does not interpret messages or define the store's errors.
+
+// Visible to the crate, because other modules use its macros to declare their own messages.
+#[macro_use]
+pub(crate) mod message;
+#[macro_use]
+mod call;
+
+mod access;
+mod auth;
+mod bytes;
+mod cluster;
+pub mod conditions;
+mod enums;
+mod failure;
+mod health;
+mod invite;
+mod kv;
+mod lease;
+mod lock;
+mod maintenance;
+mod number;
+pub mod proto;
+mod read;
+mod scalar;
+#[cfg(test)]
+mod tests;
+mod watch;
+mod write;
+
+pub use access::*;
+pub use auth::*;
+pub use bytes::{base64, base64_pieces};
+pub use call::{Call, Kind, StreamCall, Target, service};
+pub use cluster::*;
+pub use conditions::{Condition, ConditionsRequest, ConditionsResponse};
+pub use enums::*;
+pub use failure::{Failure, StreamMessage};
+pub use health::{HealthCheckRequest, HealthCheckResponse};
+pub use invite::*;
+pub use kv::*;
+pub use lease::*;
+pub use lock::*;
+pub use maintenance::*;
+#[doc(hidden)]
+pub use message::with_item_limit;
+pub use message::{Form, Message, Value};
+pub use read::{Documents, ParseError, decode};
+pub use watch::*;
+pub use write::{encode, encode_as, encode_into, integer, key, member, text};

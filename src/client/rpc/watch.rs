@@ -1,0 +1,53 @@
+//! Messages of the Watch service.
+
+use solder_base::types::Bytes;
+
+use super::{EventType, FilterType, KeyValue, ResponseHeader};
+
+calls! { streams:
+    "/v3/watch" = BidiStream WATCH.Watch: WatchRequest => WatchResponse;
+}
+
+oneof! {
+    message enum WatchRequest {
+        Create(WatchCreateRequest) = 1 "create_request",
+        Cancel(WatchCancelRequest) = 2 "cancel_request",
+        Progress(WatchProgressRequest) = 3 "progress_request",
+    }
+}
+
+message! {
+    pub struct WatchCreateRequest {
+        key: Bytes = 1,
+        range_end: Bytes = 2,
+        start_revision: i64 = 3,
+        progress_notify: bool = 4,
+        filters: Vec<FilterType> = 5,
+        prev_kv: bool = 6,
+        watch_id: i64 = 7,
+        fragment: bool = 8,
+    }
+
+    pub struct WatchCancelRequest {
+        watch_id: i64 = 1,
+    }
+
+    pub struct WatchProgressRequest {}
+
+    pub struct WatchResponse {
+        header: Option<ResponseHeader> = 1,
+        watch_id: i64 = 2,
+        created: bool = 3,
+        canceled: bool = 4,
+        compact_revision: i64 = 5,
+        cancel_reason: String = 6,
+        fragment: bool = 7,
+        events: Vec<Event> = 11,
+    }
+
+    pub struct Event {
+        kind: EventType = 1 "type",
+        kv: Option<KeyValue> = 2,
+        prev_kv: Option<KeyValue> = 3,
+    }
+}

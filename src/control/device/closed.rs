@@ -1,0 +1,92 @@
+//! Protects the keys below `devices/` that only boards may write. These keys are called *closed*.
+//!
+//! Solder trusts a closed key to hold what a board has reported, so clients with limited permissions may not change it.
+//!
+//! | key | written by |
+//! |---|---|
+//! | `set`, `press`, `label`, `schedule`, `wire/..` | clients |
+//! | all others | the device's board. Wires act on these keys, and Home Assistant and the web UI show them |
+
+use solder_base::types::KeyRange;
+
+use super::{DEVICES, DeviceName, Part};
+
+/// Returns the part of the range that a limited client may not write.
+///
+/// Unless the range is a single key, all of `devices/` is closed. A lock, for example, creates a key in its range whose
+/// name is not known in advance.
+pub fn closed_to_write(range: &KeyRange) -> Option<KeyRange> {
+    if range.is_single() {
+        closed_to_delete(range)
+    } else {
+        range.overlap(&KeyRange::prefix(DEVICES.as_bytes()))
+    }
+}
+
+/// Returns the part of the range that a limited client may not delete. The result may also cover keys that are not
+/// closed.
+pub fn closed_to_delete(range: &KeyRange) -> Option<KeyRange> {
+    let part = range.overlap(&KeyRange::prefix(DEVICES.as_bytes()))?;
+    let is_open = if part.is_single() {
+        matches!(
+            DeviceName::of_key(&part.key),
+            Some((_, Part::Set | Part::Press | Part::Label | Part::Schedule | Part::Wire(_)))
+        )
+    } else {
+        wires(&part.key).is_some_and(|wires| part.overlap(&wires).as_ref() == Some(&part))
+    };
+    (!is_open).then_some(part)
+}
+
+/// Returns the range of all wires of the key's output, or `None` if the key is not below `wire/`.
+fn wires(key: &[u8]) -> Option<KeyRange> {
+    let mut slashes = key.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(place, _)| place);
+    let folder = &key[..=slashes.nth(3)?];
+    folder.ends_with(b"/wire/").then(|| KeyRange::prefix(folder))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_clients_write_is_open() {
+        let single = |key: &str| closed_to_write(&KeyRange::single(key.as_bytes()));
+        for key in [
+            "devices/kitchen/lamp/set",
+            "devices/kitchen/button/press",
+            "devices/kitchen/lamp/label",
+            "devices/kitchen/lamp/wire/hall/motion",
+            "devices",
+            "lamp/info",
+        ] {
+            assert_eq!(single(key), None, "{key}");
+        }
+        for key in [
+            "devices/",
+            "devices/kitchen",
+            "devices/kitchen/lamp",
+            "devices/kitchen/lamp/info",
+            "devices/kitchen/lamp/asked",
+            "devices/kitchen/lamp/reason",
+            "devices/kitchen/lamp/set/x",
+            "devices/kitchen/lamp/wire/hall",
+        ] {
+            assert_eq!(single(key), Some(KeyRange::single(key.as_bytes())), "{key}");
+        }
+    }
+
+    #[test]
+    fn ranges() {
+        let prefix = |key: &str| closed_to_delete(&KeyRange::prefix(key.as_bytes()));
+        let all = Some(KeyRange::prefix(b"devices/"));
+        assert_eq!([prefix(""), prefix("dev")], [all.clone(), all]);
+        assert_eq!(prefix("devices/kitchen/"), Some(KeyRange::prefix(b"devices/kitchen/")));
+        assert_eq!(prefix("devices/kitchen/lamp/wire"), Some(KeyRange::prefix(b"devices/kitchen/lamp/wire")));
+        assert_eq!([prefix("devices/kitchen/lamp/wire/"), prefix("e"), prefix("hall/")], [None, None, None]);
+        let beyond = KeyRange::new("devices/kitchen/lamp/wire/a", "devices/kitchen/lamp/wirf");
+        assert_eq!(closed_to_delete(&beyond), Some(beyond));
+        let wires = KeyRange::prefix(b"devices/kitchen/lamp/wire/");
+        assert_eq!(closed_to_write(&wires), Some(wires));
+    }
+}

@@ -1,0 +1,323 @@
+//! One device of this board: its configuration, its state, and its report.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use solder_base::types::{Backoff, Bugs, Bytes, Revision};
+
+use super::{
+    automation::Reading,
+    driver::LINE_RETRY,
+    input::{Counter, CounterSpec, Gestures},
+    output::{Cause, Output, PULSING, REPLACED},
+    publish::Clock,
+    saved::Saved,
+    sensor::{Sensor, SensorSpec},
+};
+use crate::device::{
+    Action, Answer, Bias, DeviceName, Level, Listed, Progress, Report, Rules, UNKNOWN, direction,
+};
+
+/// The maximum number of unpublished command results. A client is waiting for each result.
+const ANSWERS_MAX: usize = 64;
+
+/// How long the first report of an output waits for its program, instead of calling the state unknown.
+const FIRST_RUN_WAIT: Duration = Duration::from_secs(15);
+
+/// How long the first report of a sensor waits for its value. Otherwise each restart would look like a failure to the
+/// thresholds of other boards.
+const FIRST_READ_WAIT: Duration = Duration::from_secs(3);
+
+/// What the controller needs to know about a device.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Spec {
+    pub line: String,
+    pub role: Role,
+    pub levels: Levels,
+    /// See `Listed::class`.
+    pub class: String,
+}
+
+impl Spec {
+    pub fn new(line: &str, role: Role, levels: Levels) -> Spec {
+        Spec { line: line.to_owned(), role, levels, class: String::new() }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Role {
+    Input(Bias),
+    Output(Rules),
+    /// An output that a program switches.
+    Program(Rules),
+    Sensor(SensorSpec),
+    /// An input whose pulses are counted.
+    Counter(CounterSpec),
+    /// A name that a client has used, although there is no such device. Its report holds the error.
+    Missing,
+}
+
+/// The levels that an output accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Levels {
+    OnOff,
+    /// Percentages are passed on, but user interfaces show no slider.
+    Unknown,
+    Dimmable,
+}
+
+/// How soon a change must reach the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Urgency {
+    /// It waits for the report budget.
+    Telemetry,
+    /// Other devices or a restart depend on it, so it may also use the allowance for control traffic.
+    Control,
+    /// A client has caused it and waits for it. No budget applies.
+    Immediate,
+}
+
+pub(super) struct Device {
+    pub(super) name: DeviceName,
+    pub(super) spec: Spec,
+    pub(super) status: Status,
+    pub(super) input: Input,
+    /// Between attempts to open the line of an input.
+    pub(super) backoff: Backoff,
+    pub(super) output: Option<Output>,
+    pub(super) sensor: Option<Sensor>,
+    pub(super) counter: Option<Counter>,
+    pub(super) mailbox: Mailbox,
+    pub(super) outbox: Outbox,
+    /// What must survive a restart.
+    pub(super) saved: Saved,
+    /// `Output::decisions` when `saved` was last updated.
+    pub(super) saved_decisions: u64,
+    pub(super) is_changed: bool,
+}
+
+/// What the report says.
+#[derive(Default)]
+pub(super) struct Status {
+    pub(super) level: Option<Level>,
+    pub(super) measurement: Option<String>,
+    pub(super) since: Duration,
+    by: String,
+    pub(super) presses: u64,
+    pub(super) gestures: [u64; 3],
+    pub(super) progress: BTreeMap<String, Progress>,
+    pub(super) changes: u64,
+    /// Why the hardware cannot be used.
+    pub(super) fault: Option<String>,
+    /// Why the last command failed.
+    pub(super) error: Option<String>,
+    /// Why wires are ignored.
+    pub(super) notes: Vec<String>,
+    /// The level that an output does not have yet, and why.
+    pub(super) pending: Option<(Level, &'static str)>,
+    /// When a budget or rate limit last delayed the device.
+    pub(super) throttled_at: Option<Duration>,
+}
+
+#[derive(Default)]
+pub(super) struct Input {
+    pub(super) open_at: Option<Duration>,
+    pub(super) gestures: Gestures,
+    /// The time of the oldest edge that the cluster does not have.
+    pub(super) unpublished_since: Option<Duration>,
+    /// See `Report::late`.
+    pub(super) late_reports: u64,
+    /// A client holds the simulated input down.
+    pub(super) is_played: bool,
+}
+
+/// Tracks the commands that arrive in the key `set`.
+#[derive(Default)]
+pub(super) struct Mailbox {
+    /// The last revision of `set` that the controller has started to process.
+    pub(super) received: Revision,
+    /// The last revision of `set` or `press` that has a result.
+    pub(super) answered: Revision,
+    pub(super) claim: Option<Claim>,
+    /// Answers that the cluster does not have yet.
+    pub(super) answers: BTreeMap<u64, Answer>,
+}
+
+/// A command that starts once this board has rewritten `set`.
+pub(super) struct Claim {
+    pub(super) revision: Revision,
+    pub(super) action: Action,
+    pub(super) cause: Cause,
+    pub(super) received_at: Duration,
+    /// Identical commands that this one has overwritten. They share its result.
+    pub(super) twins: Vec<Revision>,
+}
+
+/// Tracks the publishing of a device's report.
+#[derive(Default)]
+pub(super) struct Outbox {
+    pub(super) due: Option<Urgency>,
+    /// The urgency of a report that was sent, but has not come back through the watch.
+    pub(super) in_flight: Option<Urgency>,
+    /// The last report that was sent, and its bytes.
+    pub(super) sent: Option<(Report, Bytes)>,
+    /// The count of presses in the cluster.
+    pub(super) published_presses: u64,
+    /// Delays all reports except immediate ones.
+    pub(super) not_before: Duration,
+    /// Delays all reports.
+    pub(super) quiet_until: Duration,
+}
+
+impl Device {
+    pub(super) fn new(now: Duration, name: DeviceName, spec: Spec, has_synced: bool, bugs: Bugs) -> Device {
+        let (mut output, mut sensor, mut counter, mut open_at, mut quiet_until) =
+            (None, None, None, None, now);
+        match &spec.role {
+            Role::Input(_) => open_at = Some(now),
+            Role::Output(rules) => output = Some(Output::new(now, rules.clone(), false, has_synced, bugs)),
+            Role::Program(rules) => {
+                output = Some(Output::new(now, rules.clone(), true, has_synced, bugs));
+                quiet_until += FIRST_RUN_WAIT * u32::from(rules.runs_at_startup);
+            }
+            Role::Sensor(spec) => {
+                (sensor, quiet_until) = (Some(Sensor::new(now, spec.clone())), now + FIRST_READ_WAIT)
+            }
+            Role::Counter(spec) => (counter, open_at) = (Some(Counter::new(spec.clone())), Some(now)),
+            Role::Missing => {}
+        }
+        Device {
+            name,
+            spec,
+            status: Status::default(),
+            input: Input { open_at, ..Input::default() },
+            backoff: LINE_RETRY,
+            output,
+            sensor,
+            counter,
+            mailbox: Mailbox::default(),
+            outbox: Outbox { due: Some(Urgency::Immediate), quiet_until, ..Outbox::default() },
+            saved: Saved::default(),
+            saved_decisions: 0,
+            is_changed: true,
+        }
+    }
+
+    /// Inherits the command state of the device that this one replaces, after a free line has changed its direction.
+    pub(super) fn take_over(&mut self, previous: Device) {
+        self.mailbox = Mailbox { claim: None, ..previous.mailbox };
+        self.input.late_reports = previous.input.late_reports + 1;
+        self.saved.version = previous.saved.version;
+        // A program that keeps reconfiguring a line must not get around the budgets.
+        self.outbox.due = previous.outbox.due.max(Some(Urgency::Control));
+    }
+
+    pub(super) fn is_input(&self) -> bool {
+        matches!(self.spec.role, Role::Input(_))
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.spec.role != Role::Missing
+    }
+
+    /// Tells whether it has a state that must survive a restart.
+    pub(super) fn is_persistent(&self) -> bool {
+        self.output.is_some() || self.counter.is_some()
+    }
+
+    /// `None`: the hardware has not responded yet.
+    pub(super) fn reading(&self) -> Option<Reading> {
+        let level = || self.status.level.map(|level| Reading::Level(level.is_on()));
+        let failed = (self.status.fault.is_some() || !self.exists()).then_some(Reading::Unknown);
+        self.status.measurement.as_deref().map(Reading::parse).or_else(level).or(failed)
+    }
+
+    pub(super) fn changed(&mut self, urgency: Urgency) {
+        self.outbox.due = self.outbox.due.max(Some(urgency));
+        self.is_changed = true;
+    }
+
+    pub(super) fn set_level(&mut self, now: Duration, level: Level, by: &str) {
+        let status = &mut self.status;
+        let before = status.level.replace(level);
+        if before != Some(level) {
+            (status.since, status.by) = (now, by.to_owned());
+            status.changes += u64::from(before.is_some());
+        }
+        if status.fault.take().is_some() || before != Some(level) {
+            self.changed(Urgency::Control);
+        }
+    }
+
+    /// Marks the hardware as unusable and its state as unknown. An output that a program switches keeps its last
+    /// confirmed level.
+    pub(super) fn fail(&mut self, fault: String) {
+        if self.status.fault.as_ref() == Some(&fault) {
+            return;
+        }
+        log::warn!("device {}: {fault}", self.name);
+        let is_first = self.status.fault.replace(fault).is_none();
+        if !matches!(self.spec.role, Role::Program(_)) {
+            (self.status.level, self.status.measurement, self.status.by) = Default::default();
+        }
+        self.changed(if is_first { Urgency::Control } else { Urgency::Telemetry });
+    }
+
+    /// Shows why a command has failed, unless the reason was only its timing.
+    pub(super) fn set_error(&mut self, answer: &Answer) {
+        let is_shown = |error: &&str| *answer != Answer::Late && ![REPLACED, PULSING].contains(error);
+        self.status.error = answer.error().filter(is_shown).map(str::to_owned);
+    }
+
+    /// Records the result of the command or press in this revision.
+    pub(super) fn answer(&mut self, revision: Revision, answer: Answer) {
+        if revision >= self.mailbox.answered {
+            self.set_error(&answer);
+            self.mailbox.answered = revision;
+        }
+        if self.mailbox.answers.len() >= ANSWERS_MAX {
+            self.mailbox.answers.pop_first();
+        }
+        self.mailbox.answers.insert(revision.0.unsigned_abs(), answer);
+        self.outbox.quiet_until = Duration::ZERO;
+        self.changed(Urgency::Immediate);
+    }
+
+    pub(super) fn listed(&self) -> Listed {
+        let (kind, unit) = match &self.spec.role {
+            Role::Sensor(SensorSpec { unit, .. }) | Role::Counter(CounterSpec { unit, .. }) => {
+                ("sensor".to_owned(), unit.clone())
+            }
+            _ => Default::default(),
+        };
+        let (line, dims) = (self.spec.line.clone(), self.spec.levels == Levels::Dimmable);
+        let momentary = self.output.as_ref().is_some_and(|output| output.rules.pulse.is_some());
+        let (counter, class) = (self.counter.is_some(), self.spec.class.clone());
+        let direction = direction(self.output.is_some());
+        Listed { line, direction, kind, unit, dims, momentary, counter, class }
+    }
+
+    pub(super) fn report(&self, now: Duration, clock: Clock) -> Report {
+        let status = &self.status;
+        let state = status.measurement.clone().or(status.level.map(|level| level.to_string()));
+        Report {
+            since: if state.is_some() { clock.utc(status.since) } else { String::new() },
+            state: state.unwrap_or_else(|| UNKNOWN.to_owned()),
+            device: self.listed(),
+            presses: status.presses,
+            late: self.input.late_reports,
+            gestures: status.gestures,
+            progress: status.progress.clone(),
+            changes: status.changes,
+            set: self.mailbox.answered.0.unsigned_abs(),
+            answers: self.mailbox.answers.clone(),
+            wanted: status.pending.map(|(level, _)| level.to_string()).unwrap_or_default(),
+            why: status.pending.map_or("", |(_, why)| why).to_owned(),
+            by: status.by.clone(),
+            cause: self.output.as_ref().map(|output| output.cause().description()).unwrap_or_default(),
+            error: status.fault.clone().or_else(|| status.error.clone()).unwrap_or_default(),
+            note: status.notes.join("; "),
+            throttled: status.throttled_at.is_some(),
+            time: clock.utc(now),
+        }
+    }
+}

@@ -1,0 +1,400 @@
+//! The controller makes every decision about the devices of one board. It has no I/O, clock or randomness.
+//!
+//! ```text
+//!   commands ---.
+//!   wires ------+--> latest change wins --> safety limits --> target --> driver --> confirmed level --> report
+//!   thresholds -+                                 ^----------------------------------------'
+//!   schedules --'
+//! ```
+//!
+//! The caller reports what has happened through the methods of [`Controller`]. Then it calls [`Controller::poll`] and
+//! executes the effects, until `poll` returns none. It calls `poll` again at [`Controller::next_wakeup`]. No effect is
+//! waited for: each reports back later, so a slow disk, program or cluster never delays a deadline.
+//!
+//! | module | decides |
+//! |---|---|
+//! | `source` | what a wire wants |
+//! | `automation` | what a threshold or a schedule wants, and when an override ends |
+//! | `input` | long and double presses, and counters |
+//! | `output`, `driver` | the level of one output, and when to retry |
+//! | `switching` | interlocks, and the results of commands |
+//! | `keys`, `mailbox` | what changed keys mean, and when a remote command starts |
+//! | `publish`, `budget` | what is written to the cluster, and when |
+//! | `saved`, `startup` | what survives a restart |
+//! | `sensor` | when sensors are read, and when their values expire |
+
+mod automation;
+mod budget;
+mod device;
+mod driver;
+mod input;
+mod keys;
+mod mailbox;
+mod output;
+mod publish;
+mod saved;
+mod sensor;
+mod source;
+mod startup;
+mod switching;
+mod timer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+pub use self::{
+    automation::WallClock,
+    device::{Levels, Role, Spec},
+    input::CounterSpec,
+    keys::{is_relevant, wired_inputs},
+    saved::{Saved, SavedOutputs},
+    sensor::SensorSpec,
+};
+use self::{
+    automation::{Inputs, Reading},
+    device::{Device, Urgency},
+    keys::Keys,
+    output::Output,
+    publish::Publisher,
+    saved::Persistence,
+    source::Observation,
+    switching::Unsaved,
+    timer::Timer,
+};
+use super::{Answer, Bias, BoardList, DeviceName, Level, ListedLine, Part, Report};
+use solder_base::types::{Bugs, LeaseId, TxnRequest};
+use solder_core::store::RevRecord;
+
+/// A press or a command that is older than this is dropped, because acting on it would surprise people.
+const LATE: Duration = Duration::from_secs(10);
+
+/// The cause of an output's level before its first command.
+pub const START: &str = "the start of its board";
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub board: String,
+    /// Grows with each start of the board.
+    pub start_number: u64,
+    /// The parts of `devices/<board>` that the controller does not derive from its devices.
+    pub list: BoardList,
+    pub devices: BTreeMap<String, Spec>,
+    /// A command may turn any unused line into a device.
+    pub allows_free_lines: bool,
+    pub report_bytes_per_day: u64,
+    pub lease_ttl: Duration,
+    pub bugs: Bugs,
+}
+
+/// Work for the caller. The method that takes the result is named in each case.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Effect {
+    /// Set an output, after opening its line if necessary: `driven`.
+    Drive(String, Level),
+    /// Open the line of an input: `opened`.
+    Open(String),
+    /// Read a sensor: `measured`.
+    Measure(String),
+    /// Press or release a simulated input: `played`.
+    Play(String, Level),
+    /// A free line is now an input with this bias, or else an output.
+    Configure(String, Option<Bias>),
+    /// Read the relevant keys linearizably, and watch them from that revision on: `synced`, then `keys_changed`.
+    Sync,
+    /// Renew this lease, or grant one: `leased`.
+    Lease(Option<LeaseId>),
+    /// Propose a transaction that reports these devices: `written`.
+    Write(TxnRequest, Vec<String>),
+    /// Write `all` where it survives a crash. Then write `durable`, if given, where it survives a power cut: `saved`.
+    Save { all: SavedOutputs, durable: Option<SavedOutputs> },
+    /// Answer the local command with this ID.
+    Reply { id: u64, answer: Answer, state: String, is_shared: bool },
+}
+
+pub struct Controller {
+    config: Config,
+    devices: BTreeMap<String, Device>,
+    keys: Keys,
+    link: Link,
+    inputs: Inputs,
+    publisher: Publisher,
+    persistence: Persistence,
+    /// Local commands that have succeeded, but would not survive a power cut yet.
+    unsaved: Vec<Unsaved>,
+    is_stopping: bool,
+    /// `reports` has changed since `take_changed`.
+    is_changed: bool,
+    wakeup: Option<Duration>,
+    effects: Vec<Effect>,
+}
+
+/// The state of the connection to the cluster.
+struct Link {
+    has_quorum: bool,
+    /// When `has_quorum` last changed.
+    since: Duration,
+    sync: SyncState,
+    /// The next snapshot may contain changes that are older than [`LATE`].
+    is_late: bool,
+    has_synced: bool,
+    /// Since when the keys have been out of date.
+    unsynced_since: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SyncState {
+    Needed,
+    Running,
+    Done,
+}
+
+impl Controller {
+    /// Starts at time zero, without a quorum. `rows` come from this board's own store, which may be out of date.
+    pub fn new(config: Config, rows: &[RevRecord], local: SavedOutputs, durable: &SavedOutputs) -> Self {
+        let (since, sync) = (Duration::ZERO, SyncState::Needed);
+        let mut controller = Controller {
+            devices: BTreeMap::new(),
+            keys: Keys::default(),
+            link: Link {
+                has_quorum: false,
+                since,
+                sync,
+                is_late: true,
+                has_synced: false,
+                unsynced_since: None,
+            },
+            inputs: Inputs::default(),
+            publisher: Publisher::new(config.report_bytes_per_day),
+            persistence: Persistence::new(config.start_number, durable),
+            unsaved: Vec::new(),
+            is_stopping: false,
+            is_changed: true,
+            wakeup: None,
+            effects: Vec::new(),
+            config,
+        };
+        for (name, spec) in controller.config.devices.clone() {
+            controller.add(Duration::ZERO, &name, spec);
+        }
+        controller.start_from(rows, local);
+        controller
+    }
+
+    /// Applies all rules and timers, and returns what the caller must do.
+    pub fn poll(&mut self, now: Duration) -> Vec<Effect> {
+        self.detect_stall(now);
+        let mut timer = Timer::new(now);
+        self.poll_link(&mut timer);
+        for (name, device) in &mut self.devices {
+            let is_due = device.input.open_at.take_if(|at| timer.is_due(*at)).is_some();
+            self.effects.extend(is_due.then(|| Effect::Open(name.clone())));
+        }
+        self.poll_gestures(&mut timer);
+        self.poll_counters(&mut timer);
+        self.expire_sensors(&mut timer);
+        // Most drivers respond immediately. Their results belong in the same report as the change that caused them.
+        if self.effects.is_empty() {
+            self.poll_outputs(&mut timer);
+        }
+        if self.effects.is_empty() {
+            self.poll_sensors(&mut timer);
+            self.poll_replies(&mut timer);
+            self.poll_persistence(&mut timer);
+            self.poll_publisher(&mut timer);
+        }
+        self.wakeup = timer.next();
+        std::mem::take(&mut self.effects)
+    }
+
+    pub fn next_wakeup(&self) -> Option<Duration> {
+        self.wakeup
+    }
+
+    pub fn set_quorum(&mut self, now: Duration, has_quorum: bool) {
+        if self.link.has_quorum != has_quorum {
+            (self.link.has_quorum, self.link.since) = (has_quorum, now);
+            self.retry_writes();
+        }
+    }
+
+    /// The watch has ended, so an unknown number of changes is missing.
+    pub fn watch_lost(&mut self) {
+        (self.link.sync, self.link.is_late) = (SyncState::Needed, true);
+    }
+
+    /// If the process was suspended, the watch delivers old changes as if they were new.
+    fn detect_stall(&mut self, now: Duration) {
+        if self.wakeup.take().is_some_and(|wakeup| now > wakeup + LATE) {
+            self.watch_lost();
+        }
+    }
+
+    fn poll_link(&mut self, timer: &mut Timer) {
+        let link = &mut self.link;
+        link.unsynced_since =
+            (link.sync != SyncState::Done).then(|| link.unsynced_since.unwrap_or(timer.now));
+        // A board that cannot read the keys does not see other boards fail either.
+        let is_blind = link.unsynced_since.is_some_and(|since| timer.is_due(since + self.config.lease_ttl));
+        let is_cut_off = !link.has_quorum && timer.is_due(link.since + LATE);
+        if is_cut_off {
+            self.watch_lost();
+        }
+        if is_cut_off || is_blind {
+            self.remote_inputs().iter().for_each(|input| self.observe_remote(timer.now, input, None, false));
+        }
+        if self.link.has_quorum && self.link.sync == SyncState::Needed {
+            self.link.sync = SyncState::Running;
+            self.effects.push(Effect::Sync);
+        }
+    }
+
+    /// Adds a device, or replaces the device of this name.
+    pub fn add(&mut self, now: Duration, name: &str, spec: Spec) {
+        let full_name = DeviceName::new(&self.config.board, name);
+        let mut device = Device::new(now, full_name, spec, self.link.has_synced, self.config.bugs);
+        if let Some(previous) = self.devices.remove(name) {
+            device.take_over(previous);
+        }
+        // A device that is added later continues the versions that the cluster has for its name.
+        device.saved.version = device.saved.version.max(self.keys.of(name).saved_version());
+        self.devices.insert(name.to_owned(), device);
+        self.is_changed = true;
+        self.publisher.list_changed();
+        self.connect_wires(now, name);
+    }
+
+    /// Removes a device whose free line could not be opened, or the error about an unknown name.
+    pub fn remove(&mut self, name: &str) {
+        if self.devices.remove(name).is_some() {
+            self.is_changed = true;
+            self.publisher.list_changed();
+            self.delete_keys(name, &[Part::State, Part::Info]);
+        }
+    }
+
+    pub fn set_lines(&mut self, lines: Vec<ListedLine>) {
+        if self.config.list.lines != lines {
+            self.config.list.lines = lines;
+            self.publisher.list_changed();
+        }
+    }
+
+    pub fn set_levels(&mut self, name: &str, levels: Levels) {
+        if let Some(device) = self.devices.get_mut(name).filter(|device| device.spec.levels != levels) {
+            device.spec.levels = levels;
+            device.changed(Urgency::Control);
+            self.publisher.list_changed();
+        }
+    }
+
+    /// The line of an input was opened and has this level, or it could not be opened.
+    pub fn opened(&mut self, now: Duration, name: &str, result: Result<bool, String>) {
+        let is_on = match result {
+            Ok(is_on) => is_on,
+            Err(error) => return self.lost(now, name, error),
+        };
+        let Some(device) = self.devices.get_mut(name) else { return };
+        device.backoff.reset();
+        device.status.presses += u64::from(is_on && device.status.presses == 0);
+        device.set_level(now, is_on.into(), "");
+        device.changed(Urgency::Control);
+        self.observe_local(now, name, false);
+    }
+
+    /// An input has changed `edges` times, and now has this level.
+    pub fn input_changed(&mut self, now: Duration, name: &str, is_on: bool, edges: u32) {
+        let (urgency, needs_gestures) = (self.keys.urgency_of(name), self.keys.needs_gestures(name));
+        let Some(device) = self.devices.get_mut(name) else { return };
+        let presses = u64::from(if is_on { edges.div_ceil(2) } else { edges / 2 });
+        if let Some(counter) = &mut device.counter {
+            counter.pulses += presses;
+            self.persistence.is_dirty |= presses > 0;
+            return;
+        }
+        // Of edges that arrive together, only the last ones can still make a gesture.
+        for age in (0..edges.min(4)).rev().filter(|_| needs_gestures) {
+            device.input.gestures.edge(now, is_on == (age % 2 == 0));
+        }
+        let status = &mut device.status;
+        (status.level, status.since) = (Some(is_on.into()), now);
+        status.presses += presses;
+        status.changes += u64::from(edges);
+        device.input.unpublished_since.get_or_insert(now);
+        device.outbox.quiet_until = now;
+        device.changed(urgency);
+        self.observe_local(now, name, true);
+    }
+
+    /// Records that a device has lost its line, for example because a USB adapter was unplugged. The controller tries
+    /// to reopen it.
+    pub fn lost(&mut self, now: Duration, name: &str, error: String) {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        device.fail(error);
+        device.input.gestures = Default::default();
+        match &mut device.output {
+            Some(output) => output.driver.lose(now),
+            None => device.input.open_at = Some(now + device.backoff.next_pause()),
+        }
+        self.observe_local(now, name, false);
+    }
+
+    fn observe_local(&mut self, now: Duration, name: &str, is_live: bool) {
+        let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else { return };
+        let (name, status) = (device.name.clone(), &device.status);
+        let (presses, gestures, series) = (status.presses, status.gestures, (0, 0));
+        let seen = status.level.map(|level| Observation { is_on: level.is_on(), presses, gestures, series });
+        self.observe(now, &name, seen, is_live);
+    }
+
+    /// Passes the report of another board's device to the automations that read it.
+    fn observe_remote(&mut self, now: Duration, input: &DeviceName, row: Option<&RevRecord>, is_live: bool) {
+        let report =
+            row.filter(|row| !row.tombstone).and_then(|row| Some((Report::parse(&row.value)?, row.lease)));
+        let reading = report.as_ref().map_or(Reading::Unknown, |(report, _)| Reading::parse(&report.state));
+        self.inputs.is_late |=
+            self.inputs.readings.insert(input.clone(), reading) != Some(reading) && !is_live;
+        let seen = report.and_then(|(Report { presses, gestures, late, .. }, lease)| {
+            let Reading::Level(is_on) = reading else { return None };
+            Some(Observation { is_on, presses, gestures, series: (lease.0, late) })
+        });
+        self.observe(now, input, seen, is_live);
+    }
+
+    /// Passes the state of an input to its wires. `None`: the state is unknown.
+    fn observe(&mut self, now: Duration, input: &DeviceName, seen: Option<Observation>, is_live: bool) {
+        for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
+            let change = output.sources.get_mut(input).and_then(|source| source.observe(now, seen, is_live));
+            change.into_iter().for_each(|change| output.obey_wire(now, input, change));
+        }
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.devices.keys().cloned().collect()
+    }
+
+    fn outputs(&self) -> impl Iterator<Item = &Output> {
+        self.devices.values().filter_map(|device| device.output.as_ref())
+    }
+
+    fn remote_inputs(&self) -> BTreeSet<DeviceName> {
+        let inputs = self.outputs().flat_map(Output::inputs);
+        inputs.filter(|input| input.board != self.config.board).cloned().collect()
+    }
+
+    /// The confirmed level of an input or output.
+    pub fn level(&self, name: &str) -> Option<Level> {
+        self.devices.get(name)?.status.level
+    }
+
+    /// The current state of all devices, whether the cluster has it or not.
+    pub fn reports(&self, now: Duration) -> BTreeMap<String, Report> {
+        let report = |device: &Device| device.report(now, self.publisher.clock);
+        self.devices.iter().map(|(name, device)| (name.clone(), report(device))).collect()
+    }
+
+    /// Tells whether `reports` has changed since the last call.
+    pub fn take_changed(&mut self) -> bool {
+        let devices = self.devices.values_mut().map(|device| std::mem::take(&mut device.is_changed));
+        devices.fold(std::mem::take(&mut self.is_changed), |any, one| any | one)
+    }
+}

@@ -1,0 +1,428 @@
+//! Writes the state of devices to the cluster, within the budgets.
+//!
+//! Each device gets a nested transaction:
+//!
+//! ```text
+//!   if `info` is unchanged                  so a write that was delayed cannot overwrite a newer one
+//!       if `set` is unchanged               so a new command is never overwritten
+//!           put `saved`, `reason`, `set`    this claims a command, or makes `set` show the current intent
+//!       else put `saved`
+//!       put the state, if it differs
+//!       put `info`
+//! ```
+//!
+//! A write counts as done when the watch delivers it. Whenever the keys differ from what the board wants, it writes
+//! them again.
+
+use std::time::Duration;
+
+use solder_base::types::{Backoff, Bug, Bytes, Error, KeyRange, LeaseId, TxnOp, TxnRequest};
+
+use super::{
+    Controller, Effect, LATE, SyncState,
+    budget::Budget,
+    device::{Device, Urgency},
+    keys::DeviceKeys,
+    saved::Saved,
+    timer::Timer,
+};
+use crate::device::{Action, BoardList, DeviceName, Part, Report, txn};
+
+/// The WAL is written in blocks.
+const BLOCK_BYTES: u64 = 4096;
+
+/// After a quiet period, a burst may use the daily report budget divided by this number.
+const BURST_DIVISOR: u64 = 4;
+
+/// What control traffic may write in addition to the report budget: one block in 3.5 s on average.
+const CONTROL_BYTES_PER_DAY: u64 = 100_000_000;
+const CONTROL_BURST_BYTES: u64 = 4_000_000;
+
+/// The shortest time between two reports of one device, unless a client waits.
+const REPORT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pause before keys that another writer has changed are repaired. Two boards with one name would otherwise write
+/// constantly.
+const REPAIR_PAUSE: Duration = Duration::from_secs(1);
+
+/// A device is shown as throttled until nothing has delayed it for this long.
+const THROTTLED_TIME: Duration = Duration::from_secs(30);
+
+const THROTTLED_ADVICE: &str = "devices that report too often wear out SD cards. See --device-report-bytes";
+
+/// These limits keep a transaction below `limits::TXN_OPS_MAX`.
+const DEVICES_MAX: usize = 20;
+const DELETES_MAX: usize = 60;
+
+/// A clock that moves by more than this has been set.
+const CLOCK_JUMP_S: u64 = 60;
+
+/// Converts the controller's time to UTC.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Clock {
+    /// Unix time at the controller's time zero. `None`: the system clock has not been set.
+    zero_s: Option<i64>,
+}
+
+impl Clock {
+    pub(super) fn utc(self, at: Duration) -> String {
+        let seconds = self.zero_s.and_then(|zero| u64::try_from(zero + at.as_secs() as i64).ok());
+        seconds.map_or(String::new(), solder_base::logging::utc)
+    }
+}
+
+pub(super) struct Publisher {
+    pub(super) clock: Clock,
+    reports: Budget,
+    control: Budget,
+    written_bytes: u64,
+    lease: Option<LeaseId>,
+    /// When to grant or renew the lease. `None`: a request is running.
+    lease_due: Option<Duration>,
+    /// The value for `devices/<board>`. `None`: it must be computed again.
+    list: Option<Bytes>,
+    list_not_before: Duration,
+    list_backoff: Backoff,
+    /// Keys to delete.
+    leftovers: Vec<Bytes>,
+    retry_at: Duration,
+    backoff: Backoff,
+}
+
+impl Publisher {
+    pub(super) fn new(bytes_per_day: u64) -> Publisher {
+        Publisher {
+            clock: Clock::default(),
+            reports: Budget::new(bytes_per_day, bytes_per_day / BURST_DIVISOR),
+            control: Budget::new(CONTROL_BYTES_PER_DAY, CONTROL_BURST_BYTES),
+            written_bytes: 0,
+            lease: None,
+            lease_due: Some(Duration::ZERO),
+            list: None,
+            list_not_before: Duration::ZERO,
+            list_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(3600)),
+            leftovers: Vec::new(),
+            retry_at: Duration::ZERO,
+            backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(2)),
+        }
+    }
+
+    pub(super) fn list_changed(&mut self) {
+        self.list = None;
+    }
+
+    /// Charges a write of the durable file to the allowance for control traffic, unless that is used up.
+    pub(super) fn may_write_file(&mut self, timer: &mut Timer) -> bool {
+        let is_allowed = timer.is_due(self.control.available_at(timer.now, ""));
+        if is_allowed {
+            self.control.spend(timer.now, "", BLOCK_BYTES);
+        }
+        is_allowed
+    }
+}
+
+impl Device {
+    /// Returns whether the device was not throttled before.
+    pub(super) fn mark_throttled(&mut self, now: Duration) -> bool {
+        let is_new = self.status.throttled_at.replace(now).is_none();
+        if is_new {
+            self.changed(Urgency::Control);
+        }
+        is_new
+    }
+
+    /// Returns the value to write to `set` in order to claim a command or to show the intent.
+    fn next_set(&self, keys: &DeviceKeys) -> Option<String> {
+        let output = self.output.as_ref()?;
+        if let Some(claim) = &self.mailbox.claim {
+            return Some(claim.action.to_string());
+        }
+        let action = output.intent.action;
+        let is_outdated = match keys.rows.get(&Part::Set) {
+            Some(_) => keys.is_leased() || keys.action() != Some(action),
+            None => output.is_decided || action != Action::Level(output.rules.initial),
+        };
+        (is_outdated && !output.has_attempt()).then(|| action.to_string())
+    }
+
+    /// Tells whether `reason` must be written to show that the command in `set` has a result.
+    fn must_acknowledge(&self, keys: &DeviceKeys) -> bool {
+        let is_answered = self.mailbox.answered >= keys.revision(Part::Set);
+        keys.has_new_command() && is_answered && !keys.is_leased() && self.exists()
+    }
+
+    /// Tells whether `set` or `reason` must be written.
+    fn must_write_command(&self, keys: &DeviceKeys) -> bool {
+        self.next_set(keys).is_some() || self.must_acknowledge(keys)
+    }
+
+    /// Like `report`, but adjusted for publishing: it counts late reports and preserves short presses.
+    fn outgoing_report(&mut self, now: Duration, clock: Clock, published: Option<&[u8]>) -> Report {
+        let is_late = self.input.unpublished_since.is_some_and(|since| now > since + LATE);
+        self.input.late_reports += u64::from(is_late);
+        let mut report = self.report(now, clock);
+        // Watchers must see a short press, even if it ended while the previous report was in transit.
+        let is_missed = self.status.presses > self.outbox.published_presses && published == Some(b"off");
+        if is_missed && report.state == "off" && !is_late && !report.throttled && self.outbox.sent.is_some() {
+            report.state = "on".to_owned();
+            self.outbox.due = self.outbox.in_flight;
+        }
+        report
+    }
+}
+
+impl Controller {
+    /// The bytes that reports have written to the WAL since the start.
+    pub fn written_bytes(&self) -> u64 {
+        self.publisher.written_bytes
+    }
+
+    /// Sets the Unix time of the controller's time zero. If it has jumped, the times in all reports are wrong.
+    pub fn set_clock(&mut self, zero_s: Option<i64>) {
+        let is_same = match (self.publisher.clock.zero_s, zero_s) {
+            (Some(before), Some(now)) => before.abs_diff(now) <= CLOCK_JUMP_S,
+            (before, now) => before == now,
+        };
+        if !is_same {
+            self.publisher.clock = Clock { zero_s };
+            self.devices.values_mut().for_each(|device| device.changed(Urgency::Telemetry));
+        }
+    }
+
+    /// The result of [`Effect::Lease`].
+    pub fn leased(&mut self, now: Duration, result: Result<LeaseId, Error>) {
+        let publisher = &mut self.publisher;
+        match result {
+            Ok(lease) => {
+                publisher.lease_due = Some(now + self.config.lease_ttl / 3);
+                if publisher.lease.replace(lease) != Some(lease) {
+                    self.devices.values_mut().for_each(|device| device.changed(Urgency::Immediate));
+                }
+            }
+            Err(Error::LeaseNotFound) => (publisher.lease, publisher.lease_due) = (None, Some(now)),
+            Err(_) => publisher.lease_due = Some(now + publisher.backoff.next_pause()),
+        }
+    }
+
+    /// The result of [`Effect::Write`].
+    pub fn written(&mut self, now: Duration, names: &[String], result: Result<(), Error>) {
+        let publisher = &mut self.publisher;
+        let Err(error) = result else { return publisher.backoff.reset() };
+        log::debug!("cannot report devices now: {error}");
+        publisher.retry_at = now + publisher.backoff.next_pause();
+        publisher.list_not_before = publisher.list_not_before.min(publisher.retry_at);
+        if error == Error::LeaseNotFound {
+            publisher.lease_due = publisher.lease_due.map(|_| now);
+        }
+        for Device { outbox, .. } in self.devices.values_mut().filter(|one| names.contains(&one.name.name)) {
+            outbox.due = outbox.due.max(outbox.in_flight.take());
+        }
+    }
+
+    /// Stops waiting for writes that an election or an outage may have lost.
+    pub(super) fn retry_writes(&mut self) {
+        let publisher = &mut self.publisher;
+        (publisher.retry_at, publisher.list_not_before) = Default::default();
+        publisher.lease_due = publisher.lease_due.map(|_| Duration::ZERO);
+        self.names().iter().for_each(|name| self.report_arrived(name));
+    }
+
+    /// The key `info` has changed, so the write in flight has either succeeded or can no longer succeed.
+    pub(super) fn report_arrived(&mut self, name: &str) {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        let (outbox, stored) = (&mut device.outbox, self.keys.of(name).rows.get(&Part::Info));
+        let (urgency, stored) = (outbox.in_flight.take(), stored.map(|row| &row.value));
+        let Some((report, _)) = outbox.sent.as_ref().filter(|(_, sent)| stored == Some(sent)) else {
+            outbox.due = outbox.due.max(urgency);
+            return;
+        };
+        device.mailbox.answers.retain(|revision, _| !report.answers.contains_key(revision));
+        outbox.published_presses = report.presses;
+        let differs = (report.changes, report.gestures) != (device.status.changes, device.status.gestures);
+        let has_more = differs && device.input.unpublished_since.is_some();
+        device.input.unpublished_since = has_more.then_some(device.status.since);
+    }
+
+    /// Schedules a report if the keys of a device are not as they should be.
+    pub(super) fn check_report(&mut self, now: Duration, name: &str) {
+        let (keys, device) = (self.keys.of(name), self.devices.get_mut(name));
+        let Some(device) = device.filter(|device| device.outbox.in_flight.is_none()) else { return };
+        let has_command = keys.rows.contains_key(&Part::Set) || keys.rows.contains_key(&Part::Press);
+        if !device.exists() && !has_command && device.outbox.due.is_none() {
+            return self.remove(name);
+        }
+        let Some((report, sent)) = &device.outbox.sent else { return };
+        let has = |part, value: &[u8]| keys.rows.get(&part).is_some_and(|row| row.value[..] == *value);
+        let is_intact = has(Part::Info, sent) && has(Part::State, report.state.as_bytes());
+        let is_unsaved = device.is_persistent() && keys.saved_version() != device.saved.version;
+        if device.mailbox.claim.is_some() {
+            device.outbox.due = Some(Urgency::Immediate);
+        } else if device.outbox.due.is_none() && (!is_intact || is_unsaved || device.must_write_command(keys))
+        {
+            (device.outbox.due, device.outbox.not_before) = (Some(Urgency::Control), now + REPAIR_PAUSE);
+        }
+    }
+
+    /// Deletes the keys of devices that were removed from the config. Their wires stay, because people may connect them
+    /// elsewhere.
+    pub(super) fn delete_removed_devices(&mut self) {
+        let list = self.keys.list.as_deref().and_then(BoardList::parse);
+        for name in list.and_then(|list| list.devices).unwrap_or_default().into_keys() {
+            if !self.devices.contains_key(&name) {
+                self.delete_keys(&name, &[Part::State, Part::Info]);
+                self.delete_keys(&name, &[Part::Set, Part::Asked, Part::Reason, Part::Press, Part::Saved]);
+            }
+        }
+    }
+
+    pub(super) fn delete_keys(&mut self, name: &str, parts: &[Part]) {
+        let keys = parts.iter().filter_map(|part| Some(self.keys.of(name).rows.get(part)?.key.clone()));
+        self.publisher.leftovers.extend(keys);
+    }
+
+    pub(super) fn poll_publisher(&mut self, timer: &mut Timer) {
+        let (publisher, has_devices) = (&mut self.publisher, !self.devices.is_empty());
+        if self.link.has_quorum
+            && has_devices
+            && publisher.lease_due.take_if(|at| timer.is_due(*at)).is_some()
+        {
+            self.effects.push(Effect::Lease(publisher.lease));
+        }
+        let is_connected = self.link.has_quorum && self.link.sync == SyncState::Done;
+        // Without its reports, a board in the list would appear to be offline.
+        if !is_connected || has_devices && publisher.lease.is_none() || !timer.is_due(publisher.retry_at) {
+            return;
+        }
+        let due = self.due_reports(timer);
+        let mut ops = Vec::from_iter(due.iter().filter_map(|(name, _)| self.report_op(timer.now, name)));
+        ops.extend(self.list_op(timer));
+        if ops.is_empty() {
+            // Deletes get a separate transaction, because a new device may have the same name.
+            let exists = |name: DeviceName| self.devices.get(&name.name).is_some_and(Device::exists);
+            let keys = self.publisher.leftovers.drain(..self.publisher.leftovers.len().min(DELETES_MAX));
+            let unused = keys.filter(|key| DeviceName::of_key(key).is_some_and(|(name, _)| !exists(name)));
+            ops.extend(unused.map(KeyRange::single).map(txn::delete));
+        }
+        if ops.is_empty() {
+            return;
+        }
+        let bytes = (ops.iter().map(size).sum::<usize>() as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES;
+        let publisher = &mut self.publisher;
+        publisher.written_bytes += bytes;
+        for (name, urgency) in &due {
+            let share = bytes.div_ceil(due.len() as u64);
+            match urgency {
+                _ if self.config.bugs.has(Bug::SharedBudget) => publisher.reports.spend(timer.now, "", share),
+                Urgency::Telemetry => publisher.reports.spend(timer.now, name, share),
+                Urgency::Control => publisher.control.spend(timer.now, name, share),
+                Urgency::Immediate => {}
+            }
+        }
+        let request = TxnRequest { success: ops, ..TxnRequest::default() };
+        self.effects.push(Effect::Write(request, due.into_iter().map(|(name, _)| name).collect()));
+    }
+
+    /// The devices to report now, each with the class of traffic that pays for it.
+    fn due_reports(&mut self, timer: &mut Timer) -> Vec<(String, Urgency)> {
+        let (publisher, now, mut due) = (&mut self.publisher, timer.now, Vec::new());
+        for (name, device) in self.devices.iter_mut().filter(|(_, one)| one.outbox.in_flight.is_none()) {
+            let is_calm = |at: &mut Duration| {
+                timer.is_due(*at + THROTTLED_TIME) && timer.is_due(publisher.reports.available_at(now, name))
+            };
+            if device.outbox.due.is_none() && device.status.throttled_at.take_if(is_calm).is_some() {
+                device.changed(Urgency::Telemetry);
+            }
+            let outbox = &device.outbox;
+            let is_ready = |_: &Urgency| due.len() < DEVICES_MAX && timer.is_due(outbox.quiet_until);
+            let Some(urgency) = outbox.due.filter(is_ready) else { continue };
+            let is_shared = self.config.bugs.has(Bug::SharedBudget);
+            let payer = match urgency {
+                _ if is_shared && !timer.is_due(publisher.reports.available_at(now, "")) => continue,
+                Urgency::Immediate => Urgency::Immediate,
+                _ if !timer.is_due(outbox.not_before) => continue,
+                _ if timer.is_due(publisher.reports.available_at(now, name)) => Urgency::Telemetry,
+                Urgency::Control if timer.is_due(publisher.control.available_at(now, name)) => urgency,
+                // One more report shows that the device is throttled.
+                _ if device.mark_throttled(now) => {
+                    log::warn!("device {} is throttled: {THROTTLED_ADVICE}", device.name);
+                    Urgency::Telemetry
+                }
+                _ => continue,
+            };
+            due.push((name.clone(), payer));
+        }
+        due
+    }
+
+    fn report_op(&mut self, now: Duration, name: &str) -> Option<TxnOp> {
+        let (device, keys, lease) = (self.devices.get_mut(name)?, self.keys.of(name), self.publisher.lease?);
+        let full_name = device.name.clone();
+        let write = |part, value: Vec<u8>, lease| txn::put(full_name.key(&part), value, lease);
+        let if_same = |part, success, failure| {
+            let request = txn::if_unchanged(full_name.key(&part), keys.revision(part), success);
+            TxnOp::Txn(Box::new(TxnRequest { failure, ..request }))
+        };
+        let (claim, is_unsaved) =
+            (device.mailbox.claim.as_ref(), keys.saved_version() != device.saved.version);
+        let saved = |claimed: Option<i64>| {
+            let is_new = device.is_persistent() && (claimed.is_some() || is_unsaved);
+            let value = is_new.then(|| json(&Saved { claimed, ..device.saved.clone() }));
+            Vec::from_iter(value.map(|value| write(Part::Saved, value, LeaseId::NONE)))
+        };
+        let mut ops = saved(None);
+        if device.must_write_command(keys) {
+            let cause =
+                claim.map(|claim| &claim.cause).or(device.output.as_ref().map(|one| &one.intent.cause));
+            let reason = cause.map_or_else(|| keys.client(), |cause| cause.name());
+            let mut success = saved(claim.map(|claim| claim.revision.0));
+            success.push(write(Part::Reason, reason.into_bytes(), LeaseId::NONE));
+            success.extend(device.next_set(keys).map(|text| write(Part::Set, text.into(), LeaseId::NONE)));
+            ops = vec![if_same(Part::Set, success, ops)];
+        }
+        let published = keys.rows.get(&Part::State).filter(|row| row.lease == lease).map(|row| &*row.value);
+        (device.outbox.in_flight, device.outbox.not_before) =
+            (device.outbox.due.take(), now + REPORT_INTERVAL);
+        let report = device.outgoing_report(now, self.publisher.clock, published);
+        if published != Some(report.state.as_bytes()) || self.config.bugs.has(Bug::StateWrittenTwice) {
+            ops.push(write(Part::State, report.state.clone().into_bytes(), lease));
+        }
+        let info = json(&report);
+        ops.push(write(Part::Info, info.clone(), lease));
+        device.outbox.sent = Some((report, info.into()));
+        Some(if_same(Part::Info, ops, Vec::new()))
+    }
+
+    /// Writes `devices/<board>` if the stored value differs.
+    fn list_op(&mut self, timer: &mut Timer) -> Option<TxnOp> {
+        let publisher = &mut self.publisher;
+        let list = publisher.list.get_or_insert_with(|| {
+            publisher.list_not_before = Duration::ZERO;
+            publisher.list_backoff.reset();
+            let devices = self.devices.iter().filter(|(_, device)| device.exists());
+            let devices = Some(devices.map(|(name, device)| (name.clone(), device.listed())).collect());
+            json(&BoardList { devices, protocol: BoardList::PROTOCOL, ..self.config.list.clone() }).into()
+        });
+        if self.keys.list.as_ref() == Some(list) || !timer.is_due(publisher.list_not_before) {
+            return None;
+        }
+        publisher.list_not_before = timer.now + publisher.list_backoff.next_pause();
+        Some(txn::put(BoardList::key(&self.config.board), list.clone(), LeaseId::NONE))
+    }
+}
+
+fn json(value: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("texts and numbers")
+}
+
+/// The bytes that an operation adds to the WAL, including a few for its encoding.
+fn size(op: &TxnOp) -> usize {
+    16 + match op {
+        TxnOp::Put(put) => put.key.len() + put.value.len(),
+        TxnOp::Txn(txn) => {
+            let compares = txn.compare.iter().map(|compare| compare.range.key.len());
+            txn.success.iter().chain(&txn.failure).map(size).chain(compares).sum()
+        }
+        TxnOp::DeleteRange(delete) => delete.range.key.len(),
+        TxnOp::Range(_) => 0,
+    }
+}

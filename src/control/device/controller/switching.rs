@@ -1,0 +1,324 @@
+//! Switches outputs: local commands, interlocks, the results of drivers, and shutdown.
+
+use std::time::Duration;
+
+use solder_base::types::Bug;
+
+use super::{
+    Controller, Effect,
+    device::{Device, Levels, Urgency},
+    output::{Cause, Output, Waiter},
+    timer::Timer,
+};
+use crate::device::{Action, Answer, Level};
+
+/// How long a local command waits for the cluster before it is saved in a file instead.
+const SHARE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a local command waits for that file.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A pigpio client may blink an output. The level is published only after this long without a write.
+const BLINK_QUIET: Duration = Duration::from_secs(2);
+
+/// A program usually ends within this time. Waiting for it avoids an extra report that only says it is running.
+const PROGRAM_QUIET: Duration = Duration::from_secs(1);
+
+/// A local command that the hardware has confirmed. It is answered once it would survive a power cut.
+pub(super) struct Unsaved {
+    id: u64,
+    name: String,
+    state: String,
+    version: u64,
+    since: Duration,
+}
+
+impl Device {
+    /// Checks that this device can execute a command, and returns what the command means for it.
+    pub(super) fn interpret(&self, action: Action) -> Result<Action, String> {
+        let Some(output) = &self.output else {
+            return Err("it is an input, which a command cannot change".to_owned());
+        };
+        let level = action.level();
+        if self.spec.levels == Levels::OnOff && level != level.is_on().into() {
+            return Err(format!("it can only be on or off, not {level}"));
+        }
+        Ok(output.interpret(action)?)
+    }
+}
+
+const STARTING: &str = "failsafe: the board has not reached the cluster since it started";
+
+impl Controller {
+    /// Starts a command that was given on this board. `None` toggles the output. [`Effect::Reply`] answers it, unless
+    /// it is rejected here.
+    pub fn command(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Option<Action>,
+        by: &str,
+        id: u64,
+    ) -> Result<(), String> {
+        let is_on = self.output(name).is_some_and(|output| output.wanted().is_on());
+        let action = self.prepare_local(now, name, action.unwrap_or(Action::Level((!is_on).into())), now)?;
+        self.start(now, name, action, Cause::Command(by.to_owned(), None), Some(Waiter::Local(id)))
+    }
+
+    /// Sets a level for a pigpio client, which does not wait for the result.
+    pub fn write_pin(&mut self, now: Duration, name: &str, level: Level) -> Result<(), String> {
+        let action = self.prepare_local(now, name, Action::Level(level), now + BLINK_QUIET)?;
+        self.start(now, name, action, Cause::Command("a program, by pigpio's protocol".into(), None), None)
+    }
+
+    /// Interprets a local command, and holds back the device's reports until `until`.
+    fn prepare_local(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Action,
+        until: Duration,
+    ) -> Result<Action, String> {
+        let action = self.interpret(now, name, action)?;
+        let device = self.devices.get_mut(name).expect("it has accepted the command");
+        device.outbox.quiet_until = until;
+        if device.status.error.take().is_some() {
+            device.changed(Urgency::Control);
+        }
+        Ok(action)
+    }
+
+    /// Starts a command that `interpret` has accepted.
+    pub(super) fn start(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Action,
+        cause: Cause,
+        waiter: Option<Waiter>,
+    ) -> Result<(), String> {
+        if self.is_stopping {
+            return Err("Solder is shutting down".to_owned());
+        }
+        // The command should not have to wait for the next retry of an output that blocks it.
+        self.for_interlocked(name, |other| other.driver.retry_now());
+        if let Some(output) = self.devices.get_mut(name).and_then(|device| device.output.as_mut()) {
+            output.command(now, action, cause, waiter);
+        }
+        Ok(())
+    }
+
+    /// Tells whether `when-cut-off` makes this output reject commands from other machines now.
+    pub fn is_wires_only(&self, name: &str) -> bool {
+        !self.link.has_quorum && self.output(name).is_some_and(|output| output.rules.is_shut_alone)
+    }
+
+    pub(super) fn output(&self, name: &str) -> Option<&Output> {
+        self.devices.get(name)?.output.as_ref()
+    }
+
+    pub(super) fn restores(&self, name: &str) -> bool {
+        self.output(name).is_some_and(|output| output.rules.restores())
+    }
+
+    /// Visits the other outputs in the interlock group of this one.
+    fn for_interlocked(&mut self, name: &str, visit: impl FnMut(&mut Output)) {
+        let group = |output: &Output| Some(output.rules.interlock.as_ref()?.group.clone());
+        let Some(own) = self.output(name).and_then(group) else { return };
+        let others = self.devices.values_mut().filter(|device| device.name.name != name);
+        let others = others.filter_map(|device| device.output.as_mut());
+        others.filter(|other| group(other).as_ref() == Some(&own)).for_each(visit);
+    }
+
+    pub(super) fn poll_outputs(&mut self, timer: &mut Timer) {
+        if self.config.bugs.has(Bug::ControlWaitsForDisk) && self.persistence.is_busy() {
+            return;
+        }
+        let mut interlocked = Vec::new();
+        self.read_inputs();
+        for (name, device) in &mut self.devices {
+            let Some(output) = &mut device.output else { continue };
+            output.poll(timer, self.link.has_quorum && !self.is_stopping, self.link.since);
+            if !self.is_stopping {
+                output.poll_automations(&self.inputs, timer);
+            }
+            if output.rules.interlock.is_some() && output.wanted().is_on() {
+                interlocked.push((output.switched_at, name.clone()));
+            }
+        }
+        self.inputs.is_late = false;
+        // In each group, the output that was commanded last wins.
+        interlocked.sort_by(|a, b| b.cmp(a));
+        interlocked.retain(|(_, name)| self.clear_interlock(timer, name));
+        for (name, device) in &mut self.devices {
+            // A free line is not opened while its first command is being claimed, so that it starts with the right
+            // level.
+            let is_unopened = device.status.level.is_none() && !self.config.devices.contains_key(name);
+            let is_waiting = is_unopened && device.mailbox.claim.is_some();
+            let Some(output) =
+                device.output.as_mut().filter(|output| !is_waiting && !output.awaits_clock(&self.inputs))
+            else {
+                continue;
+            };
+            let is_clear = output.rules.interlock.is_none() || interlocked.iter().any(|(_, one)| one == name);
+            let Some(level) = output.next_drive(timer, is_clear) else { continue };
+            if matches!(
+                output.cause(),
+                Cause::LongestOn | Cause::Interlock(_) | Cause::Failsafe | Cause::Shutdown
+            ) {
+                let why = match output.cause() {
+                    Cause::Failsafe if self.is_stopping => Cause::Shutdown.description(),
+                    Cause::Failsafe if output.is_starting() => STARTING.to_owned(),
+                    cause => cause.description(),
+                };
+                log::info!("device {}: switching {level}: {why}", device.name);
+            }
+            if output.driver.is_program {
+                device.outbox.not_before = timer.now + PROGRAM_QUIET;
+            }
+            self.effects.push(Effect::Drive(name.clone(), level));
+        }
+    }
+
+    /// Switches off the other outputs of the group. Returns whether all are confirmed off, and the pause has passed.
+    fn clear_interlock(&mut self, timer: &mut Timer, name: &str) -> bool {
+        let output = self.output(name).filter(|output| output.wanted().is_on());
+        let Some(interlock) = output.and_then(|output| output.rules.interlock.as_ref()) else { return false };
+        let (pause, mut is_clear) = (interlock.pause, true);
+        self.for_interlocked(name, |other| {
+            if other.requested().is_on() {
+                other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
+            }
+            other.is_idle = false;
+            is_clear &= other.driver.has(Level::OFF) && timer.is_due(other.driver.off_since + pause);
+        });
+        is_clear || self.config.bugs.has(Bug::InterlockTrustsIntent)
+    }
+
+    /// The driver has finished [`Effect::Drive`].
+    pub fn driven(&mut self, now: Duration, name: &str, result: Result<(), String>) {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        let Some(output) = &mut device.output else { return };
+        let Some(level) = output.driver.finish(now, result.is_ok()) else { return };
+        if output.driver.is_program {
+            (device.outbox.not_before, device.outbox.quiet_until) = (now, now);
+        }
+        let Err(error) = result else {
+            let by = output.cause().name();
+            return device.set_level(now, level, &by);
+        };
+        output.drive_failed(level, &error);
+        let reason = format!("its interlock keeps it off, because {name} could not be switched off: {error}");
+        device.fail(error);
+        if !level.is_on() {
+            // Drop the blocked requests. Otherwise those outputs would switch on unexpectedly when this one recovers.
+            self.for_interlocked(name, |other| {
+                if other.requested().is_on() && other.driver.on_since.is_none() {
+                    other.abandon(&reason);
+                    other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
+                }
+            });
+        }
+    }
+
+    /// Brings the reports of outputs up to date, and delivers the results of commands.
+    pub(super) fn poll_replies(&mut self, timer: &mut Timer) {
+        for (name, device) in &mut self.devices {
+            let Some(output) = &mut device.output else { continue };
+            let results = std::mem::take(&mut output.results);
+            // Older versions consider a command done if a report with its revision shows its level.
+            if let Some(Waiter::Remote(revision)) = output.pulse_waiters.first()
+                && *revision > device.mailbox.answered
+            {
+                (device.mailbox.answered, device.status.error) = (*revision, None);
+                device.outbox.due = Some(Urgency::Immediate);
+            }
+            let is_throttled = output.is_throttled(timer.now);
+            let pending = pending(output, is_throttled);
+            let progress = output.progress();
+            if device.status.pending != pending || device.status.progress != progress {
+                (device.status.pending, device.status.progress) = (pending, progress);
+                device.changed(Urgency::Control);
+            }
+            if is_throttled {
+                device.mark_throttled(timer.now);
+            }
+            let mut local = Vec::new();
+            for (waiter, answer) in results {
+                match waiter {
+                    Waiter::Local(id) => local.push((id, answer)),
+                    Waiter::Remote(revision) => device.answer(revision, answer),
+                }
+            }
+            self.persistence.update(timer.now, device, self.link.has_synced);
+            for (id, answer) in local {
+                let state = device.status.level.map(|level| level.to_string()).unwrap_or_default();
+                device.set_error(&answer);
+                device.changed(Urgency::Immediate);
+                if answer == Answer::Done {
+                    let version = device.saved.version;
+                    self.unsaved.push(Unsaved { id, name: name.clone(), state, version, since: timer.now });
+                } else {
+                    self.effects.push(Effect::Reply { id, answer, state, is_shared: false });
+                }
+            }
+        }
+        for unsaved in std::mem::take(&mut self.unsaved) {
+            let (id, state) = (unsaved.id, unsaved.state.clone());
+            match self.durability(timer, &unsaved) {
+                Some((answer, is_shared)) => {
+                    self.effects.push(Effect::Reply { id, answer, state, is_shared })
+                }
+                None => self.unsaved.push(unsaved),
+            }
+        }
+    }
+
+    /// Returns the answer, and whether the cluster has the command. `None`: it would not survive a power cut yet.
+    fn durability(&mut self, timer: &mut Timer, unsaved: &Unsaved) -> Option<(Answer, bool)> {
+        if self.keys.of(&unsaved.name).saved_version() >= unsaved.version && self.link.has_synced {
+            return Some((Answer::Done, true));
+        }
+        if self.link.has_quorum && !self.is_stopping && !timer.is_due(unsaved.since + SHARE_TIMEOUT) {
+            return None;
+        }
+        if !self.restores(&unsaved.name) || self.persistence.require(&unsaved.name, unsaved.version) {
+            return Some((Answer::Done, false));
+        }
+        let error = format!("it is {}, but that was not saved and may be lost in a power cut", unsaved.state);
+        let has_failed = self.persistence.failed_at >= Some(unsaved.since);
+        (has_failed || timer.is_due(unsaved.since + SAVE_TIMEOUT)).then_some((Answer::Unknown(error), false))
+    }
+
+    /// Prepares for the end of the process. Call `poll` as usual until [`Controller::has_stopped`].
+    pub fn stop(&mut self) {
+        self.is_stopping = true;
+        for device in self.devices.values_mut() {
+            device.output.iter_mut().for_each(Output::shut_down);
+            if device.outbox.due >= Some(Urgency::Control) {
+                device.changed(Urgency::Immediate);
+            }
+            device.outbox.quiet_until = Duration::ZERO;
+        }
+    }
+
+    /// Tells whether all outputs that need it are safe or have failed, and whether their state is saved.
+    pub fn has_stopped(&self) -> bool {
+        self.is_stopping && self.outputs().all(Output::is_at_rest) && !self.persistence.is_busy()
+    }
+}
+
+/// The level that an output does not have yet, and why.
+fn pending(output: &Output, is_throttled: bool) -> Option<(Level, &'static str)> {
+    let is_confirmed = output.driver.confirmed == Some(output.requested());
+    let why = match () {
+        _ if output.is_idle || is_confirmed && !output.driver.has_failed(output.requested()) => return None,
+        _ if output.is_starting() => STARTING,
+        _ if output.is_in_failsafe() => "failsafe: the board is cut off from the cluster",
+        _ if output.driver.running.is_some() => "its program is running",
+        _ if is_throttled => "its wires switch it too often",
+        _ if output.rules.interlock.is_some() && output.requested().is_on() => "it waits for its interlock",
+        _ => "",
+    };
+    Some((output.requested(), why))
+}

@@ -1,0 +1,137 @@
+//! Names of devices, and the keys that belong to them.
+
+use solder_base::types::Bytes;
+
+/// The prefix of all device keys, and of the boards' lists at `devices/<board>`.
+pub const DEVICES: &str = "devices/";
+
+/// `kitchen/lamp`: the device `lamp` of the board `kitchen`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{board}/{name}")]
+pub struct DeviceName {
+    pub board: String,
+    pub name: String,
+}
+
+/// Identifies one of a device's keys.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    State,
+    Set,
+    /// The client that wrote `set`. Both keys are written in the same revision.
+    Asked,
+    /// The position of the button that is connected to a simulated input.
+    Press,
+    /// What switched the output last. The board writes this key to acknowledge `set`.
+    Reason,
+    Info,
+    /// What the board restores after a restart.
+    Saved,
+    /// The display name and other settings of a `Label`.
+    Label,
+    Schedule,
+    /// The wire from this input or sensor.
+    Wire(DeviceName),
+}
+
+impl Part {
+    pub fn is_automation(&self) -> bool {
+        matches!(self, Part::Schedule | Part::Wire(_))
+    }
+
+    pub fn input(&self) -> Option<&DeviceName> {
+        if let Part::Wire(input) = self { Some(input) } else { None }
+    }
+
+    /// The name of an automation in reports and saved states: its input, or `schedule`.
+    pub fn source(&self) -> String {
+        self.input().map_or("schedule".to_owned(), DeviceName::to_string)
+    }
+
+    /// The inverse of [`Part::source`].
+    pub fn of_source(source: &str) -> Part {
+        DeviceName::exact(source).map_or(Part::Schedule, Part::Wire)
+    }
+}
+
+const NAMED_PARTS: [(Part, &str); 8] = [
+    (Part::Set, "set"),
+    (Part::Asked, "asked"),
+    (Part::Press, "press"),
+    (Part::Reason, "reason"),
+    (Part::Info, "info"),
+    (Part::Saved, "saved"),
+    (Part::Label, "label"),
+    (Part::Schedule, "schedule"),
+];
+
+impl DeviceName {
+    pub fn new(board: &str, name: &str) -> DeviceName {
+        DeviceName { board: board.to_owned(), name: name.to_owned() }
+    }
+
+    /// Parses exactly the form `kitchen/lamp`.
+    pub fn exact(text: &str) -> Option<DeviceName> {
+        let (board, name) = text.split_once('/')?;
+        let is_whole = !board.is_empty() && !name.is_empty() && !name.contains('/');
+        is_whole.then(|| DeviceName::new(board, name))
+    }
+
+    pub fn key(&self, part: &Part) -> Bytes {
+        let key = match (part, NAMED_PARTS.iter().find(|(known, _)| known == part)) {
+            (Part::Wire(input), _) => format!("{DEVICES}{self}/wire/{input}"),
+            (_, Some((_, suffix))) => format!("{DEVICES}{self}/{suffix}"),
+            (_, None) => format!("{DEVICES}{self}"),
+        };
+        key.into_bytes().into()
+    }
+
+    /// Returns `None` if the key does not belong to a device.
+    pub fn of_key(key: &[u8]) -> Option<(DeviceName, Part)> {
+        let path = std::str::from_utf8(key).ok()?.strip_prefix(DEVICES)?;
+        let (board, rest) = path.split_once('/')?;
+        let (name, part) = match rest.split_once('/') {
+            None => (rest, Part::State),
+            Some((name, suffix)) => match NAMED_PARTS.iter().find(|(_, known)| *known == suffix) {
+                Some((part, _)) => (name, part.clone()),
+                None => (name, Part::Wire(DeviceName::exact(suffix.strip_prefix("wire/")?)?)),
+            },
+        };
+        (!board.is_empty() && !name.is_empty()).then(|| (DeviceName::new(board, name), part))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_and_names() {
+        let lamp = DeviceName::new("kitchen", "lamp");
+        let wire = Part::Wire(DeviceName::new("hall", "button"));
+        for (part, key) in [
+            (Part::State, "devices/kitchen/lamp"),
+            (Part::Set, "devices/kitchen/lamp/set"),
+            (Part::Asked, "devices/kitchen/lamp/asked"),
+            (Part::Press, "devices/kitchen/lamp/press"),
+            (Part::Reason, "devices/kitchen/lamp/reason"),
+            (Part::Info, "devices/kitchen/lamp/info"),
+            (Part::Saved, "devices/kitchen/lamp/saved"),
+            (Part::Label, "devices/kitchen/lamp/label"),
+            (wire, "devices/kitchen/lamp/wire/hall/button"),
+        ] {
+            assert_eq!(lamp.key(&part)[..], *key.as_bytes());
+            assert_eq!(DeviceName::of_key(key.as_bytes()), Some((lamp.clone(), part)));
+        }
+        for key in [
+            "devices/kitchen",
+            "devices//lamp",
+            "devices/kitchen/",
+            "lamp",
+            "devices/a/b/c",
+            "devices/a/b/wire/c",
+        ] {
+            assert_eq!(DeviceName::of_key(key.as_bytes()), None, "{key}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The client's side of a command for another board: when to wait, when to withdraw, and what to report.
+//!
+//! ```text
+//!   client                          key `set`                         board
+//!   put on a lease  ------------->  revision R  ------------------->  claims it: rewrites `set` if it still has revision R
+//!   no answer in 5 s: withdraws it, if it still has revision R        switches the output, only if the claim succeeded
+//!   reports the answer <----------  `answers` in the key `info` <---  publishes the answer with the new state
+//! ```
+//!
+//! The claim and the withdrawal have the same condition, so at most one of them succeeds. A command is reported as
+//! failed only if the board reports a failure, or if the command can no longer be claimed. In all other cases the
+//! outcome is reported as unknown.
+
+use std::time::Duration;
+
+use solder_base::types::Revision;
+
+use super::{Answer, Level, Report, UNKNOWN};
+
+/// How long a board may take to claim a command.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a board may take to execute a claimed command, including programs and interlock pauses.
+pub(super) const EXECUTION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long the answer of an older version may still be in transit after a withdrawal.
+const GRACE: Duration = Duration::from_secs(1);
+
+pub struct RemoteCommand {
+    board: String,
+    revision: Revision,
+    /// `None`: the board claims the command and answers it. Otherwise the report's state is compared with this text, if
+    /// it is a level.
+    expected_state: Option<String>,
+    has_tried_withdrawal: bool,
+}
+
+/// What the caller must do next.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Pass reports to [`RemoteCommand::answer`] for this long, then call [`RemoteCommand::timed_out`].
+    Wait(Duration),
+    /// Withdraw the command, then call [`RemoteCommand::withdrawn`].
+    Withdraw,
+    /// The board has not answered.
+    GiveUp(Answer),
+}
+
+/// The result of an attempt to withdraw a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Withdrawal {
+    /// The command is no longer in `set`, and the board has not written `reason` since the command was sent.
+    Unclaimed,
+    /// The board may have claimed the command.
+    TooLate,
+    /// The cluster did not respond.
+    Failed,
+}
+
+impl RemoteCommand {
+    /// Starts to follow a command that was written in `revision`.
+    pub fn new(board: &str, revision: Revision, expected_state: Option<String>) -> (RemoteCommand, Step) {
+        let (board, has_tried_withdrawal) = (board.to_owned(), false);
+        (RemoteCommand { board, revision, expected_state, has_tried_withdrawal }, Step::Wait(CLAIM_TIMEOUT))
+    }
+
+    /// Returns the board's answer, if this report has it.
+    pub fn answer(&self, report: &Report) -> Option<Answer> {
+        let revision = self.revision.0.unsigned_abs();
+        let Some(expected) = &self.expected_state else { return report.answers.get(&revision).cloned() };
+        if report.set < revision {
+            return None;
+        }
+        if !report.error.is_empty() {
+            return Some(Answer::Failed(report.error.clone()));
+        }
+        let state = &report.state;
+        let differs = state == UNKNOWN || Level::parse(expected).is_some() && state != expected;
+        let replaced = || Answer::Failed(format!("it is {state}, because something else has switched it"));
+        report.wanted.is_empty().then(|| if differs { replaced() } else { Answer::Done })
+    }
+
+    pub fn timed_out(&mut self) -> Step {
+        if std::mem::replace(&mut self.has_tried_withdrawal, true) { self.give_up() } else { Step::Withdraw }
+    }
+
+    pub fn withdrawn(&mut self, withdrawal: Withdrawal) -> Step {
+        match withdrawal {
+            Withdrawal::Unclaimed if self.expected_state.is_none() => Step::GiveUp(Answer::Failed(format!(
+                "{} did not respond within {} s, so the command was withdrawn",
+                self.board,
+                CLAIM_TIMEOUT.as_secs()
+            ))),
+            // Older versions act without claiming.
+            Withdrawal::Unclaimed => Step::Wait(GRACE),
+            Withdrawal::TooLate => Step::Wait(EXECUTION_TIMEOUT),
+            Withdrawal::Failed => self.give_up(),
+        }
+    }
+
+    fn give_up(&self) -> Step {
+        Step::GiveUp(Answer::Unknown(format!("{} did not confirm the command", self.board)))
+    }
+}

@@ -1,0 +1,214 @@
+//! The JSON values that a board publishes about its devices.
+//!
+//! Missing fields default to empty or zero. Older versions neither write nor read the fields marked "New".
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use solder_base::types::Bytes;
+
+use super::{DEVICES, Progress};
+
+/// The state of a device whose board does not know its real state.
+pub const UNKNOWN: &str = "unknown";
+
+/// The value of `devices/<board>/<name>/info`. The key is on a lease that expires when the board goes offline.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Report {
+    /// The state of the hardware: `on`, `off`, a percentage, a measurement, or `unknown`.
+    pub state: String,
+    #[serde(flatten)]
+    pub device: Listed,
+    /// How often an input has come on since its board started.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub presses: u64,
+    /// New: counts the reports whose presses were old when they were published. Wires do not act on such presses.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub late: u64,
+    /// New: how many short, long and double presses there were. They are counted only while a wire uses one of them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub gestures: [u64; 3],
+    /// New: the thresholds and the schedule of an output, by `Part::source`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub progress: BTreeMap<String, Progress>,
+    pub changes: u64,
+    /// The newest revision of `set` that the board has processed.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub set: u64,
+    /// New: the results of commands, by their revision. Each result appears in at least one report.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub answers: BTreeMap<u64, Answer>,
+    /// New: the requested level, if the hardware has a different level.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub wanted: String,
+    /// New: why the hardware does not have the requested level, unless the reason is an error.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub why: String,
+    /// New: when the hardware entered this state, if the board knows the time.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub since: String,
+    /// New: what caused this state: an access token, a user, a wire, a rule or a program.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub by: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cause: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub error: String,
+    /// New: a problem that does not affect the state, such as an ignored wire.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub note: String,
+    /// New: the device changes so often that its reports or its wires are delayed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub throttled: bool,
+    /// When the report was made, if the board knows the time.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub time: String,
+}
+
+impl Report {
+    /// Returns `None` if another program has written the key, or if it was deleted.
+    pub fn parse(value: &[u8]) -> Option<Report> {
+        serde_json::from_slice(value).ok()
+    }
+}
+
+/// The result of a command.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Answer {
+    Done,
+    /// The command will never take effect.
+    Failed(String),
+    /// The command may have taken effect, or may still do so.
+    Unknown(String),
+    /// The board cannot tell how old the command is, so it has dropped it. A client that still waits can send it again.
+    Late,
+}
+
+impl From<Result<(), String>> for Answer {
+    fn from(result: Result<(), String>) -> Answer {
+        result.map_or_else(Answer::Failed, |()| Answer::Done)
+    }
+}
+
+impl Answer {
+    pub fn error(&self) -> Option<&str> {
+        match self {
+            Answer::Done => None,
+            Answer::Failed(error) | Answer::Unknown(error) => Some(error),
+            Answer::Late => Some("the command arrived late, so it was dropped"),
+        }
+    }
+}
+
+/// The value of `devices/<board>`: the board's lines and devices.
+///
+/// The key has no lease, so readers can distinguish an offline board from a board without devices.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct BoardList {
+    pub lines: Vec<ListedLine>,
+    /// New: the board's member id, in hexadecimal.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub member: String,
+    /// New: the current hostname, if the board was named after its host and the host has been renamed since.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub host: String,
+    /// New. `None` means that the board runs an older version, which does not list its devices.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub devices: Option<BTreeMap<String, Listed>>,
+    /// New: [`BoardList::PROTOCOL`] of the board's version.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub protocol: u64,
+    /// New: the board has the setting `location`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub located: bool,
+    /// New: the sensors that the kernel had when Solder started.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sensors: Vec<String>,
+}
+
+impl BoardList {
+    /// 1: the board claims and answers commands, and supports timed commands, pulses and `if-unknown`.
+    /// 2: it supports thresholds, schedules, gestures and pausing.
+    pub const PROTOCOL: u64 = 2;
+
+    pub fn parse(value: &[u8]) -> Option<BoardList> {
+        serde_json::from_slice(value).ok()
+    }
+
+    pub fn key(board: &str) -> Bytes {
+        format!("{DEVICES}{board}").into_bytes().into()
+    }
+
+    /// Returns the board's name if the key has the form `devices/<board>`.
+    pub fn board_of(key: &[u8]) -> Option<&str> {
+        let board = std::str::from_utf8(key).ok()?.strip_prefix(DEVICES)?;
+        (!board.is_empty() && !board.contains('/')).then_some(board)
+    }
+
+    pub fn claims_commands(&self) -> bool {
+        self.protocol >= 1
+    }
+}
+
+/// A GPIO line in a board's list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ListedLine {
+    /// For example `GPIO17`. A line without a name uses its `place` instead.
+    pub name: String,
+    /// The chip's label with the offset: `pinctrl-bcm2711:17`.
+    pub place: String,
+    pub direction: String,
+    /// The consumer name of the program that holds the line. Empty if the line is free.
+    pub user: String,
+}
+
+impl ListedLine {
+    /// The kernel keeps 31 bytes of `user`, so it truncates longer device names.
+    pub const DEVICE_BYTES_MAX: usize = 24;
+
+    /// The device that uses the line.
+    pub fn device(&self) -> Option<&str> {
+        self.user.strip_prefix("solder ").filter(|name| !name.is_empty())
+    }
+}
+
+/// The static properties of a device. They appear both in its reports and in its board's list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Listed {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub unit: String,
+    /// `input` or `output`.
+    pub direction: String,
+    /// New: `sensor` for inputs whose state is a number instead of a level.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub kind: String,
+    /// It has levels between off and on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dims: bool,
+    /// New: it is an output that only pulses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub momentary: bool,
+    /// New: it is a sensor that counts pulses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub counter: bool,
+    /// New: the device's class in Home Assistant, such as `light` or `door`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub class: String,
+    /// In a report, an empty line means that the device does not exist. The report's `error` then explains why.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub line: String,
+}
+
+/// Returns the value of the field `direction` in reports and lists.
+pub fn direction(is_output: bool) -> String {
+    if is_output { "output" } else { "input" }.to_owned()
+}
+
+pub(super) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
+}

@@ -1,0 +1,163 @@
+//! A wire: an input on any board that switches an output. Its text form is the value of a `wire/` key.
+
+use std::{fmt, time::Duration};
+
+use solder_base::input;
+
+use super::action::shown;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Wire {
+    pub trigger: Trigger,
+    /// What counts as a press for a toggle wire.
+    pub gesture: Gesture,
+    /// An input that is off counts as pressed.
+    pub inverts: bool,
+    /// After it has acted, the wire ignores the input for this time.
+    pub debounce: Duration,
+    /// `None`: a follow wire keeps its level, and a hold wire treats the input as released.
+    pub if_unknown: Option<IfUnknown>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Trigger {
+    /// The output is on as long as the input is.
+    #[default]
+    Follow,
+    /// Each press toggles the output.
+    Toggle,
+    /// The output is on during a press, and for this time after it.
+    Hold(Duration),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Gesture {
+    #[default]
+    Press,
+    /// Both edges, as for a rocker switch.
+    Change,
+    /// A press that is neither long nor part of a double press.
+    Short,
+    Long,
+    Double,
+}
+
+const GESTURES: [(&str, Gesture); 5] = [
+    ("press", Gesture::Press),
+    ("change", Gesture::Change),
+    ("short-press", Gesture::Short),
+    ("long-press", Gesture::Long),
+    ("double-press", Gesture::Double),
+];
+
+impl Gesture {
+    pub fn parse(given: &str) -> Result<Gesture, String> {
+        let text = input::bare(given).to_ascii_lowercase().replace([' ', '_'], "-");
+        let found = GESTURES.iter().find(|(name, _)| *name == text).map(|(_, gesture)| *gesture);
+        let names = || GESTURES.map(|(name, _)| name).join(", ");
+        found.ok_or_else(|| format!("a wire cannot act on {:?}: write one of {}", shown(given), names()))
+    }
+
+    /// Its index in `Report::gestures`, if the input's board has to time it.
+    pub(super) fn slot(self) -> Option<usize> {
+        [Gesture::Short, Gesture::Long, Gesture::Double].iter().position(|timed| *timed == self)
+    }
+}
+
+/// What a wire does while its input has failed or is offline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "lowercase")]
+pub enum IfUnknown {
+    Off,
+    On,
+    Hold,
+}
+
+impl IfUnknown {
+    pub fn parse(text: &str) -> Result<IfUnknown, String> {
+        match input::bare(text).to_ascii_lowercase().as_str() {
+            "off" => Ok(IfUnknown::Off),
+            "on" => Ok(IfUnknown::On),
+            "hold" => Ok(IfUnknown::Hold),
+            other => Err(format!("{:?} is not valid for if-unknown: write off, on or hold", shown(other))),
+        }
+    }
+}
+
+impl Wire {
+    /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `on long-press`, `invert`, `debounce 20ms` and
+    /// `if-unknown off`.
+    pub fn parse(given: &str) -> Result<Wire, String> {
+        let text = input::bare(given).to_ascii_lowercase();
+        let mut wire = Wire::default();
+        let mut words = text.split([' ', ',']).filter(|word| !word.is_empty());
+        while let Some(word) = words.next() {
+            let mut time = || {
+                let missing = || format!("{word} needs a time: write for example {word} 30s");
+                input::duration(&shown(words.next().ok_or_else(missing)?), input::SECOND)
+            };
+            match word {
+                "follow" => wire.trigger = Trigger::Follow,
+                "toggle" => wire.trigger = Trigger::Toggle,
+                "hold" => wire.trigger = Trigger::Hold(time()?),
+                "on" => wire.gesture = Gesture::parse(words.next().unwrap_or_default())?,
+                "invert" => wire.inverts = true,
+                "debounce" => wire.debounce = time()?,
+                "if-unknown" => wire.if_unknown = Some(IfUnknown::parse(words.next().unwrap_or_default())?),
+                other => {
+                    return Err(format!(
+                        "a wire cannot {:?}: write follow, toggle or hold 30s, and invert, debounce 20ms or if-unknown off",
+                        shown(other)
+                    ));
+                }
+            }
+        }
+        if wire.trigger == Trigger::Toggle && wire.if_unknown.is_some() {
+            return Err("a toggle wire acts only on presses: write it without if-unknown".to_owned());
+        }
+        if wire.gesture != Gesture::Press && (wire.trigger != Trigger::Toggle || wire.inverts) {
+            return Err(
+                "only a toggle wire without invert can have `on`: write for example toggle on long-press"
+                    .into(),
+            );
+        }
+        Ok(wire)
+    }
+}
+
+impl fmt::Display for Wire {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.trigger {
+            Trigger::Follow => f.write_str("follow")?,
+            Trigger::Toggle => f.write_str("toggle")?,
+            Trigger::Hold(time) => write!(f, "hold {}", input::write_duration(time))?,
+        }
+        if let Some((name, _)) = GESTURES[1..].iter().find(|(_, gesture)| *gesture == self.gesture) {
+            write!(f, " on {name}")?;
+        }
+        if self.inverts {
+            f.write_str(" invert")?;
+        }
+        if !self.debounce.is_zero() {
+            write!(f, " debounce {}", input::write_duration(self.debounce))?;
+        }
+        self.if_unknown.map_or(Ok(()), |level| write!(f, " if-unknown {level}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_form() {
+        for text in ["follow", "toggle invert", "hold 1m30s invert debounce 20ms", "follow if-unknown off"] {
+            assert_eq!(Wire::parse(text).map(|wire| wire.to_string()).as_deref(), Ok(text));
+        }
+        assert_eq!(Wire::parse("Toggle, debounce 1"), Wire::parse("toggle debounce 1s"));
+        assert_eq!(Wire::parse(""), Ok(Wire::default()));
+        for text in ["blink", "hold", "hold x", "toggle debounce", "if-unknown", "toggle if-unknown off"] {
+            assert!(Wire::parse(text).is_err_and(|error| error.contains("write")), "{text}");
+        }
+    }
+}

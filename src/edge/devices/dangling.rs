@@ -1,0 +1,134 @@
+//! Finds dangling references: wires and access tokens that name a board or device that does not exist.
+//!
+//! An offline board causes no warnings, because its list still names its devices. If a board's list does not name its
+//! devices, any device is assumed to exist on that board.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use solder_control::device::{BoardList, DEVICES, DeviceName, Part};
+
+/// The device names of each board that has a list. `None`: the list does not name its devices.
+pub type Boards = BTreeMap<String, Option<BTreeSet<String>>>;
+
+/// The names of the devices in a list, for `Boards`.
+pub fn names(list: &BoardList) -> Option<BTreeSet<String>> {
+    list.devices.as_ref().map(|devices| devices.keys().cloned().collect())
+}
+
+/// Returns a message with a suggested fix for each wire that has a missing end. Each wire is given as
+/// `(output, input)`.
+pub fn wires<'a>(
+    wires: impl IntoIterator<Item = (&'a DeviceName, &'a DeviceName)>,
+    boards: &Boards,
+) -> Vec<String> {
+    let sentence = |(output, input): (&DeviceName, &DeviceName)| {
+        let missing = [input, output].into_iter().find_map(|device| missing(device, boards))?;
+        let key = output.key(&Part::Wire(input.clone()));
+        Some(format!(
+            "the wire from {input} to {output} does nothing: {missing}. `solder del '{}'` removes it",
+            String::from_utf8_lossy(&key)
+        ))
+    };
+    wires.into_iter().filter_map(sentence).collect()
+}
+
+/// Returns a message with a suggested fix for each access token whose prefix names a missing board or device. Each
+/// token is given as `(name, key prefix)`.
+pub fn accesses<'a>(accesses: impl IntoIterator<Item = (&'a str, &'a str)>, boards: &Boards) -> Vec<String> {
+    let sentence = |(name, prefix): (&str, &str)| {
+        let missing = missing_below(prefix.strip_prefix(DEVICES)?, boards)?;
+        Some(format!(
+            "the access {name} is for keys that begin with {prefix}, and {missing}: end it with `solder access revoke {name}`, and make \
+             another with `solder access new {name} --prefix {DEVICES}BOARD/`"
+        ))
+    };
+    accesses.into_iter().filter_map(sentence).collect()
+}
+
+fn missing(device: &DeviceName, boards: &Boards) -> Option<String> {
+    match boards.get(&device.board) {
+        None => Some(no_board(&device.board)),
+        Some(None) => None,
+        Some(Some(names)) => (!names.contains(&device.name)).then(|| no_device(device)),
+    }
+}
+
+/// `path` may end in the middle of a name. For example, the prefix `devices/kit` matches the board `kitchen`.
+fn missing_below(path: &str, boards: &Boards) -> Option<String> {
+    let Some((board, rest)) = path.split_once('/') else {
+        return (!boards.keys().any(|board| board.starts_with(path))).then(|| no_board(path));
+    };
+    let (name, is_whole) = rest.split_once('/').map_or((rest, false), |(name, _)| (name, true));
+    match boards.get(board) {
+        Some(Some(names)) if !name.is_empty() => {
+            let is_it = |known: &String| if is_whole { known == name } else { known.starts_with(name) };
+            (!names.iter().any(is_it)).then(|| no_device(&DeviceName::new(board, name)))
+        }
+        Some(_) => None,
+        None => Some(no_board(board)),
+    }
+}
+
+fn no_board(board: &str) -> String {
+    format!("no board {board} has devices")
+}
+
+fn no_device(device: &DeviceName) -> String {
+    format!("{} has no device {}", device.board, device.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn boards() -> Boards {
+        let of = |names: &[&str]| Some(names.iter().map(|name| (*name).to_owned()).collect());
+        [("kitchen", of(&["lamp"])), ("hall", of(&["button"])), ("attic", None), ("shed", of(&[]))]
+            .map(|(board, names)| (board.to_owned(), names))
+            .into()
+    }
+
+    #[test]
+    fn wires_that_lead_nowhere() {
+        for (output, input, expected) in [
+            ("kitchen/lamp", "hall/button", None),
+            ("kitchen/light", "hall/button", Some("kitchen has no device light")),
+            ("kitchen/lamp", "hall/bell", Some("hall has no device bell")),
+            ("kitchen/lamp", "cellar/button", Some("no board cellar has devices")),
+            ("attic/lamp", "attic/button", None),
+        ] {
+            let [output, input] = [output, input].map(|name| DeviceName::exact(name).expect("a name"));
+            let found = wires([(&output, &input)], &boards());
+            assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
+            for (found, expected) in found.iter().zip(expected) {
+                assert!(found.contains(expected), "{found}");
+                assert!(found.contains(&format!("solder del 'devices/{output}/wire/{input}'")), "{found}");
+            }
+        }
+    }
+
+    #[test]
+    fn accesses_to_nothing() {
+        for (prefix, expected) in [
+            ("", None),
+            ("lamp/", None),
+            ("devices/", None),
+            ("devices/kit", None),
+            ("devices/kitchen/", None),
+            ("devices/kitchen/la", None),
+            ("devices/kitchen/lamp/set", None),
+            ("devices/attic/anything/", None),
+            ("devices/shed/", None),
+            ("devices/kitchen/la/", Some("kitchen has no device la")),
+            ("devices/shed/lamp", Some("shed has no device lamp")),
+            ("devices/cellar/", Some("no board cellar has devices")),
+            ("devices/x", Some("no board x has devices")),
+        ] {
+            let found = accesses([("phone", prefix)], &boards());
+            assert_eq!(found.len(), usize::from(expected.is_some()), "{prefix}: {found:?}");
+            for (found, expected) in found.iter().zip(expected) {
+                assert!(found.contains(expected) && found.contains("solder access revoke phone"), "{found}");
+            }
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! The interface through which other parts of this process use this board's devices.
+//!
+//! A `Handle` sends requests to the agent, which executes each request immediately.
+
+use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
+
+use smol::channel::{Receiver, Sender, bounded};
+use solder_base::{signal::within, types::Error};
+use solder_control::device::{Action, Answer, Bias, Level, Report};
+
+use super::agent::Agent;
+
+/// The capacity of the request queue. Each client waits for its response, so this counts concurrent clients.
+const REQUESTS_MAX: usize = 64;
+
+/// How long a shutdown waits for programs and files. systemd kills the process after 90 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// A closure for the agent to run. The agent passes in its current time.
+pub(super) type Request = Box<dyn FnOnce(&mut Agent, Duration)>;
+
+/// The sender of a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Client {
+    /// The name that appears in `State::by`.
+    pub name: String,
+    /// The client runs on this board.
+    pub is_here: bool,
+}
+
+/// A command for a device of this board, given on this board.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    Act(Action),
+    Toggle,
+    /// Presses (`true`) or releases (`false`) a simulated input.
+    Press(bool),
+}
+
+/// The result of a successful command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Done {
+    pub state: String,
+    /// The cluster has the new state. Otherwise the board has saved it locally, and syncs it later.
+    pub is_shared: bool,
+}
+
+impl Done {
+    /// Turns the answer of a board into the result for a client.
+    pub(super) fn unless(self, answer: Answer) -> Result<Done, Failure> {
+        match answer {
+            Answer::Done => Ok(self),
+            Answer::Unknown(reason) => Err(Failure::unknown(&reason)),
+            failed => Err(Failure::Device(failed.error().unwrap_or_default().to_owned())),
+        }
+    }
+}
+
+/// Why a command did not succeed.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
+pub enum Failure {
+    /// The device cannot do it. The command will never take effect.
+    Device(String),
+    /// The board does not respond. The text tells what happened to the command.
+    Away(String),
+    /// The command may have taken effect, or may still do so.
+    Unknown(String),
+    #[from]
+    Cluster(Error),
+}
+
+impl Failure {
+    pub(super) fn unknown(reason: &str) -> Failure {
+        Failure::Unknown(format!("the outcome is unknown: {reason}. Check the device with `solder gpio get`"))
+    }
+}
+
+/// An operation of a pigpio client on a line. Lines are given by number, so 17 means `GPIO17`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PinCall {
+    /// Returns 1 if the config forces the line to remain an output.
+    MakeInput(u32),
+    MakeOutput(u32),
+    /// Returns 1 if the line is an output.
+    IsOutput(u32),
+    Pull(u32, Bias),
+    /// Ignores changes that last for less than this many microseconds.
+    Filter(u32, u32),
+    /// Returns 1 if the line is on.
+    Read(u32),
+    Write(u32, Level),
+    /// Returns the lines that are on, as `Levels`.
+    Levels,
+    /// Starts PWM with this duty cycle.
+    SetShare(u32, Level),
+    /// Returns the duty cycle in millionths.
+    Share(u32),
+    /// Starts servo pulses of this width. Zero stops them.
+    SetServo(u32, Duration),
+    /// Returns the servo pulse width in microseconds.
+    Servo(u32),
+    /// Sets the PWM frequency in hertz. Returns the frequency that the line has afterwards.
+    SetFrequency(u32, u32),
+    Frequency(u32),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PinError {
+    /// The board has no such line.
+    Missing,
+    /// Another program holds the line, the config forbids the operation, or the line can only be on or off.
+    Refused,
+    /// The line is not sending this kind of pulses (PWM or servo).
+    NoPulses,
+}
+
+/// A bit mask of the first 32 lines: bit 17 is GPIO17. The bit is zero for a line that no device uses.
+pub type Levels = u32;
+
+/// The bytes that this board's reports have written to the WAL since the start, and their daily budget.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reported {
+    pub bytes: u64,
+    pub bytes_a_day: u64,
+}
+
+/// The receiving end of a `Handle`.
+pub struct Requests {
+    pub(super) receiver: Receiver<Request>,
+    pub(super) reported: Rc<Cell<Reported>>,
+}
+
+#[derive(Clone)]
+pub struct Handle {
+    requests: Sender<Request>,
+    reported: Rc<Cell<Reported>>,
+}
+
+impl Handle {
+    pub fn new(bytes_a_day: u64) -> (Handle, Requests) {
+        let (requests, receiver) = bounded(REQUESTS_MAX);
+        let reported = Rc::new(Cell::new(Reported { bytes: 0, bytes_a_day }));
+        (Handle { requests, reported: reported.clone() }, Requests { receiver, reported })
+    }
+
+    /// Executes a command for a device of this board, with or without a quorum. It succeeds once the hardware has the
+    /// level, and the command would survive a power cut.
+    pub async fn order(&self, name: &str, order: Order, by: &Client) -> Result<Done, Failure> {
+        let (name, by) = (name.to_owned(), by.clone());
+        let order = move |agent: &mut Agent, now, reply| agent.order(now, &name, order, &by, reply);
+        let done = self.begin(1, order).await.recv().await;
+        done.unwrap_or_else(|_| Err(Failure::unknown("Solder is shutting down")))
+    }
+
+    /// Rejects further commands, and waits until the outputs that need it are at their safe level.
+    pub async fn stop(&self) {
+        let stopped = async { _ = self.begin(1, |agent, _, stopped| agent.stop(stopped)).await.recv().await };
+        if within(STOP_TIMEOUT, stopped).await.is_none() {
+            log::error!("stopping, although some outputs have not confirmed their safe level");
+        }
+    }
+
+    /// Returns the current state of this board's devices, including changes that the cluster does not have yet.
+    pub async fn reports(&self) -> BTreeMap<String, Report> {
+        self.ask(|agent, now| agent.controller.reports(now)).await.unwrap_or_default()
+    }
+
+    /// Returns a channel that signals each change of `reports`. The signal does not say what has changed.
+    pub async fn changes(&self) -> Receiver<()> {
+        self.begin(1, |agent, _, follower| agent.follow(follower)).await
+    }
+
+    pub async fn pin(&self, call: PinCall) -> Result<u32, PinError> {
+        self.ask(move |agent, now| agent.pin(now, call)).await.unwrap_or(Err(PinError::Refused))
+    }
+
+    /// Returns a channel with the current levels and all later changes. A slow receiver loses the oldest changes.
+    pub async fn listen(&self, changes_max: usize) -> Receiver<Levels> {
+        let begin = |agent: &mut Agent, _, listener: Sender<Levels>| {
+            let _ = listener.try_send(agent.pins.levels);
+            agent.pins.listeners.push(listener);
+        };
+        self.begin(changes_max, begin).await
+    }
+
+    pub fn reported(&self) -> Reported {
+        self.reported.get()
+    }
+
+    /// Runs `work` on the agent and returns its result, or `None` if the agent has stopped.
+    async fn ask<T: 'static>(&self, work: impl FnOnce(&mut Agent, Duration) -> T + 'static) -> Option<T> {
+        let answer = |agent: &mut Agent, now, reply: Sender<T>| _ = reply.try_send(work(agent, now));
+        self.begin(1, answer).await.recv().await.ok()
+    }
+
+    /// Creates a channel and runs `work` on the agent with the sender. The channel closes when the agent stops.
+    async fn begin<T: 'static>(
+        &self,
+        values_max: usize,
+        work: impl FnOnce(&mut Agent, Duration, Sender<T>) + 'static,
+    ) -> Receiver<T> {
+        let (sender, receiver) = bounded(values_max);
+        let _ = self.requests.send(Box::new(|agent, now| work(agent, now, sender))).await;
+        receiver
+    }
+}

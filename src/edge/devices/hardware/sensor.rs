@@ -1,0 +1,321 @@
+//! Reads sensor values from the kernel's files, from files that programs write, and from the output of programs.
+//!
+//! ```text
+//!   21562                                      a file of /sys, in thousandths of a degree
+//!
+//!   58 01 4b 46 7f ff 0c 10 1c : crc=1c YES    `w1_slave`: a 1-Wire thermometer's bytes, and the decoded value
+//!   58 01 4b 46 7f ff 0c 10 1c t=21500
+//!
+//!   21,5 °C                                    a file written by a script
+//! ```
+
+use std::{
+    fs::File,
+    io::{self, Read as _},
+    os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _},
+    path::Path,
+    time::Instant,
+};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use solder_base::input;
+
+use super::{
+    SYS,
+    named::{self, Channel},
+};
+use crate::{
+    devices::settings::{FILE_TIME_LIMIT, Source},
+    programs::Place,
+};
+
+/// Larger than any sensor value. The limit matters if the file is not a sensor.
+const FILE_BYTES_MAX: u64 = 4096;
+
+/// The first two digits of the names of 1-Wire thermometers: DS18S20, DS1822, DS18B20, DS1825, DS28EA00.
+const FAMILIES: [&str; 5] = ["10", "22", "28", "3b", "42"];
+
+/// The value that a 1-Wire thermometer returns between power-on and its first measurement, in thousandths of a degree.
+const POWER_ON: f64 = 85_000.0;
+
+/// A 1-Wire thermometer's reading of 85 °C is accepted only if the previous reading was this close to it. A boiler can
+/// really have 85 °C, but a larger jump within one interval indicates a loose contact.
+const NEAR: f64 = 10_000.0;
+
+/// Units are short. A longer text after the number is more likely an error message.
+const UNIT_CHARS_MAX: usize = 8;
+
+const MISSING: &str = "is not there: check that the sensor is connected, or that its program runs";
+const EMPTY: &str = "is empty: its program should write another file, and rename that to this name";
+const CHECKSUM: &str = "has a wrong checksum: check the cable and the pull-up resistor of the 1-Wire bus";
+const GROUNDED: &str = "has only zeros: the data line of the 1-Wire bus is connected to ground";
+const RESET: &str = "says 85 °C, as a 1-Wire thermometer does that has just lost its power: check its supply";
+
+impl Source {
+    /// Returns the number as it was read, and the value with the kernel's scale. `last` is the previous number.
+    pub(in crate::devices) async fn read(
+        self,
+        place: Place,
+        name: String,
+        last: Option<f64>,
+    ) -> Result<(f64, f64), String> {
+        match self {
+            // A sensor on a slow bus takes up to a second, and one on a broken bus may never return.
+            Source::File(file) => {
+                smol::unblock(move || {
+                    let Some(channel) = named_channel(&file)? else {
+                        return measure(&file, last).map(|number| (number, number));
+                    };
+                    measure(&channel.file, last)
+                        .map(|number| (number, (number + channel.offset) * channel.scale))
+                })
+                .await
+            }
+            Source::Program(program) => match &*place.run(name, program, None).await? {
+                "" => Err("its program has printed nothing".to_owned()),
+                text => number_in(text)
+                    .map(|number| (number, number))
+                    .map_err(|error| format!("its program has printed {error}")),
+            },
+        }
+    }
+}
+
+/// A relative path that does not exist is the name of a sensor. It is looked up for each read, because a driver may be
+/// loaded later.
+pub(super) fn named_channel(file: &Path) -> Result<Option<Channel>, String> {
+    let is_name = file.is_relative() && !file.exists();
+    is_name.then(|| named::find(Path::new(SYS), &file.to_string_lossy())).transpose()
+}
+
+fn measure(file: &Path, last: Option<f64>) -> Result<f64, String> {
+    let read = read(file).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => MISSING.to_owned(),
+        _ => format!("cannot be read: {error}"),
+    });
+    read.and_then(|text| parse(file, &text, last)).map_err(|error| format!("{} {error}", file.display()))
+}
+
+fn parse(file: &Path, text: &str, last: Option<f64>) -> Result<f64, String> {
+    let one_wire = text.split_once("crc=");
+    // A grounded data line passes the checksum test, because the checksum of zeros is zero.
+    let is_zero = |bytes: &str| bytes.split_whitespace().all(|byte| matches!(byte, "00" | ":"));
+    let number = match one_wire {
+        _ if input::bare(text).is_empty() => return Err(EMPTY.to_owned()),
+        Some((_, crc)) if crc.split_whitespace().nth(1) != Some("YES") => return Err(CHECKSUM.to_owned()),
+        Some((bytes, _)) if is_zero(bytes) => return Err(GROUNDED.to_owned()),
+        _ => text.rsplit_once("t=").map_or(text, |(_, number)| number),
+    };
+    let number = number_in(number).map_err(|error| format!("has {error}"))?;
+    let is_sudden = number == POWER_ON && last.is_none_or(|last| (number - last).abs() > NEAR);
+    if is_sudden && (one_wire.is_some() || is_thermometer(file)) { Err(RESET.to_owned()) } else { Ok(number) }
+}
+
+/// Reads a file in any encoding. A degree sign in another encoding is no reason to reject the number.
+fn read(file: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    let mut file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(file)?.take(FILE_BYTES_MAX);
+    let is_pipe = file.get_ref().metadata()?.file_type().is_fifo();
+    let deadline = Instant::now() + FILE_TIME_LIMIT;
+    // A pipe or a serial port that stays silent must not occupy this thread forever.
+    let wait = |file: &File| {
+        let timeout = Timespec::try_from(deadline.saturating_duration_since(Instant::now())).ok();
+        let ready = poll(&mut [PollFd::new(file, PollFlags::IN)], timeout.as_ref())?;
+        if ready == 0 { Err(io::Error::from(io::ErrorKind::TimedOut)) } else { Ok(()) }
+    };
+    if is_pipe {
+        wait(file.get_ref())?;
+    }
+    while let Err(error) = file.read_to_end(&mut bytes) {
+        if error.kind() != io::ErrorKind::WouldBlock || Instant::now() > deadline {
+            return Err(error);
+        }
+        wait(file.get_ref())?;
+    }
+    Ok(input::text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// Tells whether the file belongs to a 1-Wire thermometer. Once links are resolved, its files are below a directory
+/// such as `28-0316a2790dd1`. This includes its `hwmon` files.
+fn is_thermometer(file: &Path) -> bool {
+    let path = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+    path.iter().any(|part| is_thermometer_id(&part.to_string_lossy()))
+}
+
+pub(super) fn is_thermometer_id(name: &str) -> bool {
+    name.split_once('-').is_some_and(|(family, id)| {
+        let is_id = id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_id && FAMILIES.contains(&&*family.to_ascii_lowercase())
+    })
+}
+
+/// Parses the number in a text such as `21.5`, `21,5 °C` or `temp=47.2'C`. The error quotes the text and names the
+/// problem.
+fn number_in(text: &str) -> Result<f64, String> {
+    let text = input::bare(text);
+    let wrong = |what: &str| {
+        let line: String = text.lines().next().unwrap_or_default().chars().take(60).collect();
+        format!("{line:?}, which {what}")
+    };
+    let is_number = |char: char| char.is_ascii_digit() || "+-.,".contains(char);
+    // `vcgencmd measure_temp` prints this prefix.
+    let plain = text.strip_prefix("temp=").unwrap_or(text).replace('−', "-");
+    let finite = |text: &str| text.parse().ok().filter(|number: &f64| number.is_finite());
+    if let Some(number) = finite(&plain).filter(|_| plain.starts_with(is_number)) {
+        return Ok(number);
+    }
+    let (digits, unit) = plain.split_at(plain.find(|char| !is_number(char)).unwrap_or(plain.len()));
+    let unit = unit.trim();
+    let is_unit = |char: char| !char.is_whitespace() && !char.is_ascii_digit();
+    // `0xff` must not be read as 0 with the unit `xff`.
+    if !unit.chars().all(is_unit) || unit.chars().count() > UNIT_CHARS_MAX || unit.starts_with(['x', 'X']) {
+        return Err(wrong("is no number"));
+    }
+    if let Some((whole, fraction)) = digits.split_once(',')
+        && fraction.len() == 3
+        && fraction.bytes().all(|byte| byte.is_ascii_digit())
+        && !matches!(whole.trim_start_matches(['+', '-']), "" | "0")
+    {
+        return Err(wrong("may be a thousand times as much: write it with a decimal point"));
+    }
+    let digits = if digits.contains('.') { digits.to_owned() } else { digits.replace(',', ".") };
+    finite(&digits).ok_or_else(|| wrong("is no number"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink, path::PathBuf};
+
+    use tempfile::TempDir;
+
+    use super::*;
+
+    fn file(dir: &TempDir, name: &str, text: impl AsRef<[u8]>) -> PathBuf {
+        let path = dir.path().join(name);
+        fs::create_dir_all(path.parent().expect("it has one")).expect("room");
+        fs::write(&path, text).expect("room");
+        path
+    }
+
+    fn refused(result: Result<f64, String>, file: &Path, what: &str) {
+        let error = result.expect_err(what);
+        assert!(error.starts_with(&format!("{} ", file.display())) && error.contains(what), "{error}");
+    }
+
+    #[test]
+    fn a_thermometer_after_power_on_has_no_temperature() {
+        let dir = TempDir::new().expect("a temporary directory");
+        let answer = "50 05 4b 46 7f ff 0c 10 1c : crc=1c YES\n50 05 4b 46 7f ff 0c 10 1c t=85000\n";
+        let device = "devices/w1_bus_master1/28-0316a2790dd1";
+        symlink(dir.path().join(device), dir.path().join("boiler")).expect("room");
+        for (name, text) in [
+            ("copy", answer),
+            (&*format!("{device}/temperature"), "85000\n"),
+            ("devices/w1_bus_master1/3B-0316a2790dd1/w1_slave", answer),
+            (&format!("{device}/hwmon/hwmon2/temp1_input"), "85000\n"),
+        ] {
+            let file = file(&dir, name, text);
+            for last in [None, Some(21_500.0), Some(74_999.0)] {
+                refused(measure(&file, last), &file, "lost its power");
+            }
+            // After a similar reading, as on a boiler, 85 °C is a real temperature.
+            for last in [75_000.0, 85_000.0, 95_000.0] {
+                assert_eq!(measure(&file, Some(last)), Ok(85_000.0), "{name}");
+            }
+        }
+        let link = dir.path().join("boiler/temperature");
+        refused(measure(&link, None), &link, "lost its power");
+        // A processor may have 85 °C at any time, and so may a thermocouple on the same bus.
+        for name in ["class/thermal/thermal_zone0/temp", "26-0316a2790dd1/x", "28-12/x", "2026-12-28/x"] {
+            assert_eq!(measure(&file(&dir, name, "85000\n"), None), Ok(85_000.0), "{name}");
+        }
+    }
+
+    #[test]
+    fn an_answer_that_the_bus_has_damaged_is_none() {
+        let dir = TempDir::new().expect("a temporary directory");
+        let bad = "58 01 4b 46 7f ff 0c 10 1c : crc=3a NO\n58 01 4b 46 7f ff 0c 10 1c t=21500\n";
+        let damaged = file(&dir, "w1_slave", bad);
+        refused(measure(&damaged, Some(21_500.0)), &damaged, "wrong checksum");
+        let good = file(&dir, "w1_slave", bad.replace("3a NO", "1c YES"));
+        assert_eq!(measure(&good, None), Ok(21_500.0));
+        let zeros = "00 00 00 00 00 00 00 00 00";
+        let shorted = file(&dir, "w1_slave", format!("{zeros} : crc=00 YES\n{zeros} t=0\n"));
+        refused(measure(&shorted, None), &shorted, "connected to ground");
+    }
+
+    #[test]
+    fn files_without_a_number() {
+        let dir = TempDir::new().expect("a temporary directory");
+        let none = dir.path().join("none");
+        refused(measure(&none, None), &none, "is not there");
+        refused(measure(dir.path(), None), dir.path(), "cannot be read: ");
+        for text in ["", "\n", "\u{feff}"] {
+            let empty = file(&dir, "level", text);
+            refused(measure(&empty, None), &empty, "is empty");
+        }
+        let text = file(&dir, "level", "sensor timeout\n");
+        refused(measure(&text, None), &text, "has \"sensor timeout\", which is no number");
+    }
+
+    #[test]
+    fn numbers_as_programs_write_them() {
+        let dir = TempDir::new().expect("a temporary directory");
+        let utf16: Vec<u8> = "\u{feff}21,5 °C\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [utf16, b"\xef\xbb\xbf21.5\r\n".to_vec(), b"21.5 \xb0C\n".to_vec()] {
+            assert_eq!(measure(&file(&dir, "level", &bytes), None), Ok(21.5), "{bytes:?}");
+        }
+        for (text, number) in [
+            ("21562\n", 21562.0),
+            (" 21.5 °C", 21.5),
+            ("21,5", 21.5),
+            ("21,50°C", 21.5),
+            ("-0,125 bar", -0.125),
+            ("−5.5", -5.5),
+            ("+.5%", 0.5),
+            ("1e3", 1000.0),
+            ("12 µg/m³", 12.0),
+            ("temp=47.2'C", 47.2),
+        ] {
+            assert_eq!(number_in(text), Ok(number), "{text}");
+        }
+        for text in [
+            "",
+            "nan",
+            "NaN",
+            "inf",
+            "-infinity",
+            "1e999",
+            "x",
+            "°C",
+            "-",
+            ",",
+            "0xff",
+            "12:30",
+            "1 234",
+            "21.5 22.5",
+            "21.5\n22.5",
+            "1.234,5",
+            "1,2,3",
+            "5 seconds without an answer",
+            "3 unanswered",
+        ] {
+            assert!(number_in(text).is_err_and(|error| error.ends_with("which is no number")), "{text}");
+        }
+        for text in ["1,250", "-21,562 l"] {
+            assert!(number_in(text).is_err_and(|error| error.contains("a thousand times")), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_output_of_a_program_is_parsed_like_a_file() {
+        let run = |script: &str| {
+            let words = ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
+            let program = crate::programs::Program { words, time_limit: std::time::Duration::from_secs(60) };
+            smol::block_on(Source::Program(program).read(Place::default(), "a".to_owned(), None))
+        };
+        assert_eq!(run("echo 21,5 °C"), Ok((21.5, 21.5)));
+        assert!(run("echo nan").is_err_and(|error| error.contains("printed \"nan\", which is no")));
+        assert!(run("true").is_err_and(|error| error.contains("printed nothing")));
+    }
+}

@@ -1,0 +1,306 @@
+//! Simulated hardware, for trying Solder on any machine. It has the 28 lines of a Raspberry Pi, and accepts any LED or
+//! PWM channel.
+
+use std::{
+    cell::RefCell,
+    io,
+    rc::Rc,
+    task::{Context, Poll, Waker},
+};
+
+use solder_control::device::{Level, ListedLine, direction};
+
+use super::{Change, InputLine, OutputLine};
+use crate::devices::{Bias, settings::Device};
+
+const LABEL: &str = "simulated";
+const LINES: usize = 28;
+
+/// Accepts `GPIO17` and `simulated:17`.
+fn number_of(line: &str) -> Result<usize, String> {
+    let found =
+        (0..LINES).find(|number| line == format!("GPIO{number}") || line == format!("{LABEL}:{number}"));
+    found.ok_or_else(|| format!("there is no line {line:?}: the simulated ones are GPIO0 to GPIO27"))
+}
+
+pub(super) fn place(device: &Device) -> Result<String, String> {
+    Ok(format!("{LABEL}:{}", number_of(&device.line)?))
+}
+
+#[derive(Clone)]
+pub(in crate::devices) struct Simulated(Rc<RefCell<Chip>>);
+
+struct Chip {
+    /// Each cable is listed in both directions.
+    wires: Vec<(usize, usize)>,
+    lines: [Pin; LINES],
+}
+
+#[derive(Default)]
+struct Pin {
+    /// The level that this process drives, if the line is an output.
+    driven: Option<bool>,
+    /// The button on this line is pressed.
+    is_pressed: bool,
+    /// Its level while nothing drives or pulls it.
+    floats_high: bool,
+    bias: Bias,
+    is_high: bool,
+    is_output: bool,
+    user: Option<String>,
+    /// How often the voltage has changed.
+    edges: u32,
+    waker: Option<Waker>,
+}
+
+impl Pin {
+    fn pull(&self) -> Option<bool> {
+        match self.bias {
+            Bias::PullUp => Some(true),
+            Bias::PullDown => Some(false),
+            Bias::None | Bias::AsIs => None,
+        }
+    }
+
+    /// A pressed button connects the line to the opposite of its idle voltage.
+    fn contact(&self) -> Option<bool> {
+        self.is_pressed.then(|| !self.pull().unwrap_or(self.floats_high))
+    }
+}
+
+impl Chip {
+    /// Computes a line's voltage. An output wins over a button, and a button wins over a pull resistor. The line's own
+    /// pull wins over a pull at the other end of a cable.
+    fn is_high(&self, line: usize) -> bool {
+        let ends = self.wires.iter().filter(|(own, _)| *own == line).map(|(_, end)| &self.lines[*end]);
+        let pins = [&self.lines[line]].into_iter().chain(ends);
+        let forces: [fn(&Pin) -> Option<bool>; 3] = [|pin| pin.driven, Pin::contact, Pin::pull];
+        forces.iter().find_map(|force| pins.clone().find_map(force)).unwrap_or(self.lines[line].floats_high)
+    }
+
+    fn change(&mut self, line: usize, change: impl FnOnce(&mut Pin)) {
+        change(&mut self.lines[line]);
+        for line in 0..LINES {
+            let (is_high, pin) = (self.is_high(line), &mut self.lines[line]);
+            if pin.is_high != is_high {
+                (pin.is_high, pin.edges) = (is_high, pin.edges.wrapping_add(1));
+                pin.waker.take().into_iter().for_each(Waker::wake);
+            }
+        }
+    }
+}
+
+/// An LED or a PWM channel. No line is connected to it, so it need not remember its level.
+pub(super) struct Dimmer;
+
+impl OutputLine for Dimmer {
+    fn set(&mut self, _: Level) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn has_levels(&self) -> bool {
+        true
+    }
+}
+
+impl Simulated {
+    pub(super) fn new(pairs: &[(String, String)]) -> Simulated {
+        let wires = pairs.iter().filter_map(|(one, other)| number_of(one).ok().zip(number_of(other).ok()));
+        let wires = wires.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
+        Simulated(Rc::new(RefCell::new(Chip { wires, lines: Default::default() })))
+    }
+
+    pub(super) fn lines(&self) -> Vec<ListedLine> {
+        let line = |(number, pin): (usize, &Pin)| {
+            let (name, place) = (format!("GPIO{number}"), format!("{LABEL}:{number}"));
+            let user = pin.user.clone().unwrap_or_default();
+            ListedLine { name, place, direction: direction(pin.is_output), user }
+        };
+        self.0.borrow().lines.iter().enumerate().map(line).collect()
+    }
+
+    pub(super) fn take(&self, name: &str, device: &Device) -> Result<Taken, String> {
+        let (line, mut chip) = (number_of(&device.line)?, self.0.borrow_mut());
+        if let Some(user) = &chip.lines[line].user {
+            return Err(format!("GPIO{line} is in use by {user:?}"));
+        }
+        chip.change(line, |pin| {
+            pin.user = Some(format!("solder {name}"));
+            pin.is_output = device.is_output();
+            pin.floats_high = device.is_active_low && !pin.is_output;
+            pin.is_pressed &= !pin.is_output;
+            if device.bias != Bias::AsIs {
+                pin.bias = device.bias;
+            }
+        });
+        let edges = chip.lines[line].edges;
+        Ok(Taken { chip: self.clone(), line, is_active_low: device.is_active_low, edges })
+    }
+
+    pub(super) fn output(&self, name: &str, device: &Device, level: Level) -> Result<Taken, String> {
+        let mut taken = self.take(name, device)?;
+        taken.set(level).expect("a line in memory");
+        Ok(taken)
+    }
+
+    /// Presses or releases a button that is connected to an input.
+    pub(super) fn play(&self, device: &Device, level: Level) -> Result<(), String> {
+        number_of(&device.line)
+            .map(|line| self.0.borrow_mut().change(line, |pin| pin.is_pressed = level.is_on()))
+    }
+}
+
+/// A claimed line. Dropping it releases the line.
+pub(super) struct Taken {
+    chip: Simulated,
+    line: usize,
+    is_active_low: bool,
+    /// The number of changes that have been reported.
+    edges: u32,
+}
+
+impl Drop for Taken {
+    fn drop(&mut self) {
+        self.chip.0.borrow_mut().change(self.line, |pin| {
+            // Like a real line, it keeps its pull resistor, and a connected button stays pressed or released.
+            (pin.user, pin.is_output, pin.driven) = (None, false, None);
+        });
+    }
+}
+
+impl OutputLine for Taken {
+    fn set(&mut self, level: Level) -> io::Result<()> {
+        let is_high = level.is_on() != self.is_active_low;
+        self.chip.0.borrow_mut().change(self.line, |pin| pin.driven = Some(is_high));
+        Ok(())
+    }
+}
+
+impl InputLine for Taken {
+    fn is_on(&self) -> io::Result<bool> {
+        Ok(self.chip.0.borrow().lines[self.line].is_high != self.is_active_low)
+    }
+
+    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Change>> {
+        let mut chip = self.chip.0.borrow_mut();
+        let pin = &mut chip.lines[self.line];
+        let edges = pin.edges.wrapping_sub(self.edges);
+        if edges == 0 {
+            pin.waker = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        self.edges = pin.edges;
+        Poll::Ready(Ok(Change { is_on: pin.is_high != self.is_active_low, edges }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::devices::settings::{Drive, Kind};
+
+    fn output(line: &str) -> Device {
+        Device::plain(line, Kind::Output(Drive::PushPull))
+    }
+
+    fn input(line: &str) -> Device {
+        Device::plain(line, Kind::Input(Duration::ZERO))
+    }
+
+    fn change(line: &mut Taken) -> Option<Change> {
+        match line.poll_change(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(change) => Some(change.expect("a line in memory")),
+            Poll::Pending => None,
+        }
+    }
+
+    #[test]
+    fn a_wire_joins_two_lines() {
+        let chip = Simulated::new(&[("GPIO22".into(), "GPIO27".into())]);
+        let mut lamp = chip.output("lamp", &output("GPIO22"), Level::OFF).expect("free");
+        let mut sensor = chip.take("sensor", &input("GPIO27")).expect("free");
+        let mut inverted = chip.take("low", &Device { is_active_low: true, ..input("GPIO5") }).expect("free");
+        assert_eq!((change(&mut sensor), inverted.is_on().expect("in memory")), (None, false));
+        lamp.set(Level::ON).expect("in memory");
+        assert_eq!(change(&mut sensor), Some(Change { is_on: true, edges: 1 }));
+        lamp.set(Level::OFF).expect("in memory");
+        lamp.set(Level::ON).expect("in memory");
+        assert_eq!(change(&mut sensor), Some(Change { is_on: true, edges: 2 }));
+        assert_eq!(change(&mut sensor), None);
+        chip.play(&Device { is_active_low: true, ..input("GPIO5") }, Level::ON).expect("a line");
+        assert_eq!(change(&mut inverted), Some(Change { is_on: true, edges: 1 }));
+    }
+
+    #[test]
+    fn pulls_are_weak() {
+        let chip = Simulated::new(&[("GPIO22".into(), "GPIO27".into())]);
+        let pulled = |line: &str, bias| chip.take("x", &Device { bias, ..input(line) }).expect("free");
+        let up = pulled("GPIO22", Bias::PullUp);
+        let down = pulled("GPIO27", Bias::PullDown);
+        let is_on = |line: &Taken| line.is_on().expect("in memory");
+        assert!(is_on(&up) && !is_on(&down), "the own pull is the nearer one");
+        drop(down);
+        let floating = pulled("GPIO27", Bias::None);
+        assert!(is_on(&floating));
+        drop(floating);
+        let _low = chip.output("y", &output("GPIO27"), Level::OFF).expect("free");
+        assert!(!is_on(&up), "an output is stronger");
+    }
+
+    #[test]
+    fn a_button_drives_its_line_only_while_it_is_pressed() {
+        let chip = Simulated::new(&[("GPIO5".into(), "GPIO6".into())]);
+        for (bias, is_active_low, idle) in [
+            (Bias::PullUp, false, true),
+            (Bias::PullUp, true, false),
+            (Bias::PullDown, false, false),
+            (Bias::None, false, false),
+            (Bias::None, true, false),
+        ] {
+            let device = Device { bias, is_active_low, ..input("GPIO5") };
+            let mut button = chip.take("button", &device).expect("free");
+            let mut other = chip.take("other", &Device { is_active_low, ..input("GPIO6") }).expect("free");
+            assert_eq!(button.is_on().expect("in memory"), idle, "{device:?}");
+            for level in [Level::ON, Level::OFF] {
+                chip.play(&device, level).expect("a line");
+                let expected = Some(Change { is_on: level.is_on() != idle, edges: 1 });
+                assert_eq!(
+                    (change(&mut button), change(&mut other)),
+                    (expected, expected),
+                    "{device:?} {level}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_line_that_is_taken_anew_keeps_its_level() {
+        let chip = Simulated::new(&[("GPIO5".into(), "GPIO6".into())]);
+        let device = Device { bias: Bias::PullUp, ..input("GPIO5") };
+        let mut other = chip.take("other", &input("GPIO6")).expect("free");
+        drop(chip.take("button", &device).expect("free"));
+        assert_eq!(change(&mut other), Some(Change { is_on: true, edges: 1 }));
+        let button = chip.take("button", &input("GPIO5")).expect("free");
+        chip.play(&device, Level::ON).expect("a line");
+        drop(button);
+        assert!(!chip.take("button", &device).expect("free").is_on().expect("in memory"), "still pressed");
+        assert_eq!(change(&mut other), Some(Change { is_on: false, edges: 1 }));
+    }
+
+    #[test]
+    fn a_line_has_one_user() {
+        let chip = Simulated::new(&[]);
+        let lamp = chip.output("lamp", &output("GPIO22"), Level::OFF).expect("free");
+        let taken = chip.output("other", &output("GPIO22"), Level::OFF).map(drop);
+        assert_eq!(taken, Err("GPIO22 is in use by \"solder lamp\"".to_owned()));
+        let line = |name: &str| chip.lines().into_iter().find(|line| line.name == name).expect("there");
+        assert_eq!(line("GPIO22").user, "solder lamp");
+        drop(lamp);
+        assert_eq!(line("GPIO22").user, "");
+        assert!(
+            chip.take("x", &input("GPIO28")).map(drop).is_err_and(|error| error.contains("GPIO0 to GPIO27"))
+        );
+    }
+}

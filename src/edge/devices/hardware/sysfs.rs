@@ -1,0 +1,280 @@
+//! Controls LEDs and PWM channels through sysfs.
+//!
+//! They keep their state when the process ends.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use solder_control::device::Level;
+
+use super::{OutputLine, named::entries};
+use crate::devices::settings::Pwm;
+
+/// An LED of `/sys/class/leds`.
+pub(super) struct Led {
+    brightness: PathBuf,
+    most: u32,
+}
+
+impl Led {
+    pub(super) fn open(sys: &Path, name: &str, level: Level) -> Result<Led, String> {
+        let folder = led(sys, name)?;
+        let most = number(&folder.join("max_brightness"))?;
+        // The kernel controls the LED until its trigger is set to `none`.
+        let trigger = folder.join("trigger");
+        if trigger.exists() && !read(&trigger)?.contains("[none]") {
+            write(&trigger, "none")?;
+        }
+        let mut led = Led { brightness: folder.join("brightness"), most };
+        led.set(level).map_err(|error| denied(&led.brightness, &error))?;
+        Ok(led)
+    }
+}
+
+/// The folder of an LED.
+pub(super) fn led(sys: &Path, name: &str) -> Result<PathBuf, String> {
+    let all = sys.join("class/leds");
+    let folder = Some(all.join(name)).filter(|folder| !name.is_empty() && folder.is_dir());
+    folder.ok_or_else(|| format!("there is no LED {name:?}: this board has {}", names(&all)))
+}
+
+impl OutputLine for Led {
+    fn set(&mut self, level: Level) -> io::Result<()> {
+        let share = u64::from(level.as_millionths()) * u64::from(self.most);
+        let brightness = share.div_ceil(u64::from(Level::ON.as_millionths()));
+        fs::write(&self.brightness, brightness.to_string())
+    }
+
+    fn has_levels(&self) -> bool {
+        self.most > 1
+    }
+}
+
+/// A channel of `/sys/class/pwm`.
+pub(super) struct Channel {
+    folder: PathBuf,
+    pwm: Pwm,
+    is_active_low: bool,
+}
+
+impl Channel {
+    pub(super) fn open(sys: &Path, pwm: &Pwm, is_active_low: bool, level: Level) -> Result<Channel, String> {
+        let chip = chip(sys, &pwm.chip)?;
+        let folder = chip.join(format!("pwm{}", pwm.channel));
+        if !folder.is_dir() {
+            write(&chip.join("export"), &pwm.channel.to_string())?;
+        }
+        let (period, length) = (folder.join("period"), pwm.period.as_nanos().to_string());
+        if fs::write(&period, &length).is_err() {
+            // The period cannot be shorter than the current pulse, so clear the pulse first. The write also fails if
+            // udev has not yet set the permissions of a new channel. The controller then retries the device.
+            write(&folder.join("duty_cycle"), "0")?;
+            write(&period, &length)?;
+        }
+        let mut channel = Channel { folder, pwm: pwm.clone(), is_active_low };
+        channel.set(level).map_err(|error| denied(&channel.folder, &error))?;
+        write(&channel.folder.join("enable"), "1")?;
+        Ok(channel)
+    }
+}
+
+impl OutputLine for Channel {
+    fn set(&mut self, level: Level) -> io::Result<()> {
+        // Not every chip supports the attribute `polarity`.
+        let pulse = self.pwm.pulse(level);
+        let high = if self.is_active_low { self.pwm.period.saturating_sub(pulse) } else { pulse };
+        fs::write(self.folder.join("duty_cycle"), high.as_nanos().to_string())
+    }
+
+    fn has_levels(&self) -> bool {
+        true
+    }
+}
+
+impl Pwm {
+    /// The pulse widths at 0 % and 100 %.
+    fn range(&self) -> (Duration, Duration) {
+        self.pulses.unwrap_or((Duration::ZERO, self.period))
+    }
+
+    /// How long the channel is on in each period.
+    pub(in crate::devices) fn pulse(&self, level: Level) -> Duration {
+        // "Off" sends no pulses at all, which lets a servo rest.
+        if !level.is_on() {
+            return Duration::ZERO;
+        }
+        let (shortest, longest) = self.range();
+        shortest + longest.saturating_sub(shortest).mul_f64(level.fraction())
+    }
+
+    /// Returns the level for this pulse width, clamped to the configured range.
+    pub(in crate::devices) fn level(&self, pulse: Duration) -> Level {
+        if pulse.is_zero() {
+            return Level::OFF;
+        }
+        let (shortest, longest) = self.range();
+        let share =
+            pulse.saturating_sub(shortest).as_secs_f64() / longest.saturating_sub(shortest).as_secs_f64();
+        // Zero is off, so the shortest pulse is one step longer, which is a few nanoseconds.
+        Level::millionths(((share * f64::from(Level::ON.as_millionths())).round() as u32).max(1))
+    }
+}
+
+/// Finds a chip by its name (`pwmchip0`), whose number may change, or by its parent device (`fe20c000.pwm`).
+fn chip(sys: &Path, name: &str) -> Result<PathBuf, String> {
+    let all = sys.join("class/pwm");
+    let chips = fs::read_dir(&all).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_meant = |path: &PathBuf| {
+        let device = fs::read_link(path.join("device")).unwrap_or_default();
+        path.ends_with(name) || device.ends_with(name)
+    };
+    let found = chips.into_iter().find(is_meant);
+    found.ok_or_else(|| format!("there is no PWM chip {name:?}: this board has {}", names(&all)))
+}
+
+/// Checks that the chip has this channel. It uses the channel count, because sysfs shows only exported channels.
+pub(super) fn has_channel(sys: &Path, pwm: &Pwm) -> Result<(), String> {
+    let channels = number(&chip(sys, &pwm.chip)?.join("npwm"))?;
+    let missing = || format!("{} has no channel {}: it has {channels}, from 0 on", pwm.chip, pwm.channel);
+    (pwm.channel < channels).then_some(()).ok_or_else(missing)
+}
+
+fn names(folder: &Path) -> String {
+    let names = Vec::from_iter(entries(folder).into_iter().map(|(name, _)| name));
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+}
+
+fn number(path: &Path) -> Result<u32, String> {
+    let text = read(path)?;
+    text.trim().parse().map_err(|_| format!("{} has no number: {text:?}", path.display()))
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    fs::read_to_string(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))
+}
+
+fn write(path: &Path, text: &str) -> Result<(), String> {
+    fs::write(path, text).map_err(|error| denied(path, &error))
+}
+
+fn denied(path: &Path, error: &io::Error) -> String {
+    let advice = ": the user that runs solder needs write access, which the package's udev rules give";
+    let advice = if error.kind() == io::ErrorKind::PermissionDenied { advice } else { "" };
+    format!("{} cannot be written: {error}{advice}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Creates a fake `/sys` with these files.
+    fn sys(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        for (name, text) in files {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().expect("it has one")).expect("room");
+            fs::write(path, text).expect("room");
+        }
+        dir
+    }
+
+    #[test]
+    fn an_led_has_as_many_levels_as_the_kernel_says() {
+        let led = "class/leds/ACT";
+        let files = [("trigger", "none [mmc0] timer"), ("max_brightness", "255\n"), ("brightness", "255")];
+        let files = files.map(|(name, text)| (format!("{led}/{name}"), text));
+        let dir = sys(&files.each_ref().map(|(name, text)| (name.as_str(), *text)));
+        let is = |name: &str| fs::read_to_string(dir.path().join(led).join(name)).expect("it is there");
+        let mut act = Led::open(dir.path(), "ACT", Level::OFF).expect("it is there");
+        assert_eq!((is("trigger"), is("brightness")), ("none".into(), "0".into()));
+        for (millionths, brightness) in [(1_000_000, "255"), (500_000, "128"), (1, "1")] {
+            act.set(Level::millionths(millionths)).expect("room");
+            assert_eq!(is("brightness"), brightness);
+        }
+        let error = Led::open(dir.path(), "PWR", Level::OFF).map(drop).expect_err("another name");
+        assert!(error.contains("this board has ACT"), "{error}");
+    }
+
+    #[test]
+    fn pulses_follow_the_level() {
+        let dir = sys(&[("class/pwm/pwmchip0/pwm1/period", "0"), ("class/pwm/pwmchip0/export", "")]);
+        let is = |name: &str| {
+            fs::read_to_string(dir.path().join("class/pwm/pwmchip0/pwm1").join(name)).expect("it is there")
+        };
+        let ms = Duration::from_millis;
+        let pwm = Pwm { chip: "pwmchip0".into(), channel: 1, period: ms(20), pulses: None };
+        let mut lamp = Channel::open(dir.path(), &pwm, false, Level::OFF).expect("it is there");
+        assert_eq!(
+            (is("period"), is("duty_cycle"), is("enable")),
+            ("20000000".into(), "0".into(), "1".into())
+        );
+        lamp.set(Level::millionths(250_000)).expect("room");
+        assert_eq!(is("duty_cycle"), "5000000");
+        // A program has set another frequency.
+        let faster = Pwm { period: ms(4), ..pwm.clone() };
+        Channel::open(dir.path(), &faster, false, Level::millionths(250_000)).expect("it is there");
+        assert_eq!((is("period"), is("duty_cycle")), ("4000000".into(), "1000000".into()));
+        let mut servo =
+            Channel::open(dir.path(), &Pwm { pulses: Some((ms(1), ms(2))), ..pwm.clone() }, false, Level::ON)
+                .expect("there");
+        assert_eq!(is("duty_cycle"), "2000000");
+        servo.set(Level::millionths(500_000)).expect("room");
+        assert_eq!(is("duty_cycle"), "1500000");
+        servo.set(Level::OFF).expect("room");
+        assert_eq!(is("duty_cycle"), "0");
+        let mut inverted = Channel::open(dir.path(), &pwm, true, Level::OFF).expect("there");
+        assert_eq!(is("duty_cycle"), "20000000");
+        inverted.set(Level::millionths(250_000)).expect("room");
+        assert_eq!(is("duty_cycle"), "15000000");
+        let missing = Channel::open(dir.path(), &Pwm { chip: "pwmchip1".into(), ..pwm }, false, Level::OFF);
+        assert!(missing.map(drop).is_err_and(|error| error.contains("this board has pwmchip0")));
+    }
+
+    #[test]
+    fn what_is_there_can_be_found_without_taking_it() {
+        let dir = sys(&[
+            ("class/pwm/pwmchip0/npwm", "2\n"),
+            ("class/pwm/pwmchip0/export", ""),
+            ("class/leds/ACT/trigger", "none [mmc0]"),
+        ]);
+        let pwm =
+            |chip: &str, channel| Pwm { chip: chip.into(), channel, period: Duration::ZERO, pulses: None };
+        assert_eq!(has_channel(dir.path(), &pwm("pwmchip0", 1)), Ok(()));
+        let missing = has_channel(dir.path(), &pwm("pwmchip0", 2));
+        assert_eq!(missing, Err("pwmchip0 has no channel 2: it has 2, from 0 on".to_owned()));
+        assert!(
+            has_channel(dir.path(), &pwm("pwmchip1", 0)).is_err_and(|error| error.contains("has pwmchip0"))
+        );
+        assert!(led(dir.path(), "ACT").is_ok());
+        assert!(led(dir.path(), "").is_err_and(|error| error.contains("this board has ACT")));
+        let file = |name: &str| fs::read_to_string(dir.path().join("class").join(name)).expect("it is there");
+        assert_eq!(
+            (file("pwm/pwmchip0/export"), file("leds/ACT/trigger")),
+            ("".into(), "none [mmc0]".into())
+        );
+    }
+
+    #[test]
+    fn a_channel_gives_the_pulse_that_a_program_wants() {
+        let us = Duration::from_micros;
+        let lamp = Pwm { chip: "pwmchip0".into(), channel: 1, period: us(20_000), pulses: None };
+        let servo = Pwm { pulses: Some((us(600), us(2400))), ..lamp.clone() };
+        for (pwm, wanted, given) in [
+            (&lamp, 0, 0),
+            (&lamp, 1500, 1500),
+            (&lamp, 1501, 1501),
+            (&lamp, 30_000, 20_000),
+            (&servo, 0, 0),
+            (&servo, 500, 600),
+            (&servo, 1500, 1500),
+            (&servo, 1701, 1701),
+            (&servo, 2500, 2400),
+        ] {
+            let pulse = pwm.pulse(pwm.level(us(wanted)));
+            assert!(pulse.abs_diff(us(given)) < Duration::from_nanos(10), "{wanted} of {pwm:?}: {pulse:?}");
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Moves the keys of renamed devices to their new names.
+//!
+//! At startup, the controller receives the keys as if they had already been moved. The board then moves them in the
+//! cluster before its first report. The order matters, because that report replaces the list that records which line
+//! each device had.
+
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+use solder_base::types::{Error, KeyRange, Revision};
+use solder_control::device::{DEVICES, DeviceName, Part};
+use solder_core::store::RevRecord;
+use solder_node::member::Cluster;
+
+use super::{
+    rename::{Renaming, Start, rename},
+    settings::Device,
+};
+
+#[derive(Clone)]
+pub(super) struct Mover {
+    devices: Rc<BTreeMap<String, Device>>,
+    /// The revision of this board's store when it started.
+    revision: Revision,
+    is_done: Rc<Cell<bool>>,
+}
+
+/// Returns what was renamed according to this board's own store.
+pub(super) async fn begin(cluster: &Cluster, devices: &BTreeMap<String, Device>) -> (Renaming, Mover) {
+    let read = read(cluster).await;
+    let failed = |error: &Error| {
+        log::info!("cannot read the keys of devices yet: {error}. Outputs start without them")
+    };
+    let (rows, revision) = read.inspect_err(failed).unwrap_or((Vec::new(), Revision(i64::MAX)));
+    let mover = Mover { devices: Rc::new(devices.clone()), revision, is_done: Rc::default() };
+    let renaming = mover.plan(cluster, &rows);
+    renaming.renamed.iter().for_each(|text| log::info!("{text}"));
+    renaming.undecided.iter().for_each(|text| log::warn!("{text}"));
+    (renaming, mover)
+}
+
+/// Reads the lists and wires of all boards, and all keys of the names that this board has or had.
+async fn read(cluster: &Cluster) -> Result<(Vec<RevRecord>, Revision), Error> {
+    let others = other_names(cluster);
+    let is_needed = |key: &[u8]| match DeviceName::of_key(key) {
+        None | Some((_, Part::Wire(_) | Part::Set)) => true,
+        Some((device, _)) => device.board == cluster.name() || !others.contains(&device.board),
+    };
+    cluster.read_matching(KeyRange::prefix(DEVICES.as_bytes()), Revision(0), is_needed).await
+}
+
+fn other_names(cluster: &Cluster) -> BTreeSet<String> {
+    cluster.named_members().into_iter().filter(|(id, _)| *id != cluster.id()).map(|(_, name)| name).collect()
+}
+
+impl Mover {
+    fn plan(&self, cluster: &Cluster, rows: &[RevRecord]) -> Renaming {
+        let (board, former_name, member) = (cluster.name(), cluster.former_name(), cluster.id());
+        let (former_name, devices, revision) = (former_name.as_deref(), &*self.devices, self.revision);
+        rename(
+            &Start { board: &board, member, former_name, others: &other_names(cluster), devices, revision },
+            rows,
+        )
+    }
+
+    /// Returns once the cluster has all keys under their current names.
+    pub(super) async fn finish(&self, cluster: &Cluster) -> Result<(), Error> {
+        // The transaction fails only if a client has changed one of the keys since they were read.
+        while !self.is_done.get() {
+            cluster.read_barrier().await?;
+            let Some(request) = self.plan(cluster, &read(cluster).await?.0).request else { break };
+            match cluster.txn(request).await {
+                Err(Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge) => {
+                    log::warn!(
+                        "commands and wires of renamed devices keep their old names: too many or too long"
+                    );
+                    break;
+                }
+                moved => self.is_done.set(moved?.succeeded),
+            }
+        }
+        cluster.forget_former_name();
+        self.is_done.set(true);
+        Ok(())
+    }
+}

@@ -1,0 +1,173 @@
+//! The configuration of a board's devices. Devices can be configured only on their own board.
+
+use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf, time::Duration};
+
+use solder_control::device::{
+    Bias, Location, Rules,
+    controller::{CounterSpec, Levels, Role, SensorSpec, Spec},
+};
+
+use crate::programs::Program;
+
+/// How long reading a sensor's file may take. A 1-Wire bus needs almost a second for each thermometer.
+pub(super) const FILE_TIME_LIMIT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    pub chips: Chips,
+    /// Clients on any board may control any free line, using the line's name as the device name.
+    pub is_all: bool,
+    /// The number of bytes per day that this board's reports may write to the WAL.
+    pub report_bytes_a_day: u64,
+    pub devices: BTreeMap<String, Device>,
+    /// The socket of the unit that runs programs. `None`: they are children of this process.
+    pub command_socket: Option<PathBuf>,
+    pub location: Option<Location>,
+    /// Schedules use the clock even if neither NTP nor an RTC confirms it.
+    pub trusts_clock: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Chips {
+    /// The real lines of this board.
+    #[default]
+    Kernel,
+    /// Lines in memory, for trying things out. Each pair is wired together.
+    Simulated(Vec<(String, String)>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Device {
+    /// `GPIO17`, or a chip's label with an offset: `pinctrl-bcm2711:17`. For a PWM channel, this is its output line if
+    /// the config names one. For other kinds, it is the text to display instead of a line.
+    pub line: String,
+    /// A low voltage is `on`.
+    pub is_active_low: bool,
+    pub bias: Bias,
+    /// Applies only to outputs.
+    pub rules: Rules,
+    pub kind: Kind,
+    /// Set for an input whose pulses are counted.
+    pub counter: Option<CounterSpec>,
+    /// The device's class in Home Assistant.
+    pub class: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Changes that last for less than this time are ignored.
+    Input(Duration),
+    Output(Drive),
+    /// An LED with this name in `/sys/class/leds`.
+    Led(String),
+    Pwm(Pwm),
+    /// An output that is switched by running a program with the level.
+    Command(Program),
+    Sensor(Sensor),
+}
+
+/// A channel of `/sys/class/pwm`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pwm {
+    pub chip: String,
+    pub channel: u32,
+    pub period: Duration,
+    /// For a servo, the pulse widths at 0 % and 100 %. With `None`, the level is the duty cycle.
+    pub pulses: Option<(Duration, Duration)>,
+}
+
+/// A device whose state is a number that is read periodically.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sensor {
+    pub source: Source,
+    /// The number is multiplied by this.
+    pub scale: f64,
+    /// This is added after scaling.
+    pub offset: f64,
+    /// A value outside this range counts as a failed read.
+    pub plausible: RangeInclusive<f64>,
+    pub retries: u32,
+    pub unit: String,
+    pub interval: Duration,
+    /// Smaller changes are not published.
+    pub change: f64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A file that the kernel or a program updates, or the name of a kernel sensor such as `bme280/temperature`.
+    File(PathBuf),
+    /// A program that prints the number.
+    Program(Program),
+}
+
+/// Settings hold no `NaN`.
+impl Eq for Sensor {}
+
+impl Sensor {
+    pub(super) fn convert(&self, number: f64) -> Result<f64, String> {
+        let value = number * self.scale + self.offset;
+        let implausible = || format!("its value {value:.3} is outside `min` and `max`. Check the sensor");
+        self.plausible.contains(&value).then_some(value).ok_or_else(implausible)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Drive {
+    #[default]
+    PushPull,
+    OpenDrain,
+    OpenSource,
+}
+
+impl Device {
+    /// Returns a device with default settings.
+    pub fn plain(line: &str, kind: Kind) -> Device {
+        let (line, bias, rules) = (line.to_owned(), Bias::AsIs, Rules::default());
+        Device { line, is_active_low: false, bias, rules, kind, counter: None, class: String::new() }
+    }
+
+    /// A free line as an input with this bias, or else as an output.
+    pub(super) fn free_line(line: &str, input: Option<Bias>) -> Device {
+        let kind = if input.is_some() { Kind::Input(Duration::ZERO) } else { Kind::Output(Drive::default()) };
+        Device { bias: input.unwrap_or_default(), ..Device::plain(line, kind) }
+    }
+
+    pub(super) fn spec(&self) -> Spec {
+        let rules = self.rules.clone();
+        let (role, levels) = match self.kind.clone() {
+            Kind::Input(_) => {
+                (self.counter.clone().map_or(Role::Input(self.bias), Role::Counter), Levels::OnOff)
+            }
+            Kind::Output(_) => (Role::Output(rules), Levels::OnOff),
+            Kind::Led(_) => (Role::Output(rules), Levels::Unknown),
+            Kind::Pwm(_) => (Role::Output(rules), Levels::Dimmable),
+            Kind::Command(_) => (Role::Program(rules), Levels::Unknown),
+            Kind::Sensor(Sensor { source, unit, interval, change, retries, .. }) => {
+                let (is_program, time_limit) = match source {
+                    Source::File(_) => (false, FILE_TIME_LIMIT),
+                    Source::Program(program) => (true, program.time_limit),
+                };
+                let spec = SensorSpec { unit, interval, time_limit, change, retries, is_program };
+                (Role::Sensor(spec), Levels::Unknown)
+            }
+        };
+        Spec { line: self.line.clone(), role, levels, class: self.class.clone() }
+    }
+
+    pub fn unit(&self) -> &str {
+        match (&self.kind, &self.counter) {
+            (Kind::Sensor(Sensor { unit, .. }), _) | (_, Some(CounterSpec { unit, .. })) => unit,
+            _ => "",
+        }
+    }
+
+    pub fn is_output(&self) -> bool {
+        !matches!(self.kind, Kind::Input(_) | Kind::Sensor(_))
+    }
+
+    /// Tells whether the device uses a line of a GPIO chip.
+    pub fn has_line(&self) -> bool {
+        matches!(self.kind, Kind::Input(_) | Kind::Output(_))
+    }
+}

@@ -1,0 +1,189 @@
+//! The two files that hold the state of outputs. `device::controller::saved` explains when they are written.
+//!
+//! `devices.toml` in the data directory is synced. It exists only while the board has state that the cluster lacks:
+//!
+//! ```toml
+//! format = 1
+//! [outputs.lamp]
+//! millionths = 1000000    # on
+//! seen = 17
+//! version = 4
+//! ```
+//!
+//! `devices.live` is one line of JSON with all outputs. It is in systemd's `RUNTIME_DIRECTORY` if there is one, and
+//! otherwise in the data directory. It is overwritten in place and never synced, so it is valid only until the machine
+//! reboots.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    fs::{self, OpenOptions},
+    io::{self, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    sync::Once,
+};
+
+use serde::{Deserialize, Serialize};
+use solder_base::system::write_whole;
+use solder_control::device::controller::SavedOutputs;
+
+const DURABLE: &str = "devices.toml";
+const FORMAT: u32 = 1;
+const LIVE: &str = "devices.live";
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+#[derive(Serialize, Deserialize)]
+struct Durable {
+    format: u32,
+    #[serde(default)]
+    outputs: SavedOutputs,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Live {
+    boot: String,
+    member: String,
+    /// The server has stopped cleanly, and left all outputs safe.
+    pub(super) is_safe: bool,
+    pub(super) outputs: SavedOutputs,
+}
+
+/// All methods block.
+#[derive(Clone)]
+pub(super) struct StateFiles {
+    data_dir: PathBuf,
+    live: PathBuf,
+    boot: String,
+    member: String,
+}
+
+impl StateFiles {
+    pub(super) fn new(data_dir: &Path, member: &str) -> StateFiles {
+        // The directory belongs to another service if systemd has started a program that has started this server.
+        let runtime = env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from);
+        let live = runtime.filter(|path| path.ends_with("solder")).unwrap_or(data_dir.to_owned()).join(LIVE);
+        let boot = fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned();
+        StateFiles { data_dir: data_dir.to_owned(), live, boot, member: member.to_owned() }
+    }
+
+    /// Returns the newest state of each output under its current name, and the content of the durable file.
+    pub(super) fn read(&self, renamed: &BTreeMap<String, String>) -> (SavedOutputs, SavedOutputs) {
+        let durable = self.read_durable().unwrap_or_else(|error| {
+            log::warn!("{error}. Outputs start with the state that the cluster has");
+            SavedOutputs::new()
+        });
+        let live = self.read_live().filter(|live| live.member == self.member).unwrap_or_default();
+        let mut newest = SavedOutputs::new();
+        for (name, saved) in durable.clone().into_iter().chain(live.outputs) {
+            let name = renamed.get(&name).cloned().unwrap_or(name);
+            if newest.get(&name).is_none_or(|known| known.version <= saved.version) {
+                newest.insert(name, saved);
+            }
+        }
+        (newest, durable)
+    }
+
+    fn read_durable(&self) -> Result<SavedOutputs, String> {
+        let path = self.data_dir.join(DURABLE);
+        let text = match fs::read_to_string(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(SavedOutputs::new()),
+            Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
+        };
+        let durable: Durable = toml::from_str(&text)
+            .map_err(|error| format!("{} is damaged: {}", path.display(), error.message()))?;
+        if durable.format != FORMAT {
+            return Err(format!("{} was written by a newer version of Solder", path.display()));
+        }
+        Ok(durable.outputs)
+    }
+
+    pub(super) fn read_live(&self) -> Option<Live> {
+        let live: Live = serde_json::from_str(fs::read_to_string(&self.live).ok()?.lines().next()?).ok()?;
+        (live.boot == self.boot && !live.boot.is_empty()).then_some(live)
+    }
+
+    pub(super) fn write(&self, all: SavedOutputs, durable: Option<SavedOutputs>) -> Result<(), String> {
+        self.write_live(all, false);
+        let Some(outputs) = durable else { return Ok(()) };
+        let path = self.data_dir.join(DURABLE);
+        let written = if outputs.is_empty() {
+            if path.exists() { fs::remove_file(&path) } else { Ok(()) }
+        } else {
+            let text = toml::to_string(&Durable { format: FORMAT, outputs }).map_err(io::Error::other);
+            text.and_then(|text| write_whole(&path, &text))
+        };
+        written.map_err(|error| format!("cannot write {}: {error}", path.display()))
+    }
+
+    pub(super) fn mark_stopped(&self, is_safe: bool) {
+        if let Some(live) = self.read_live() {
+            self.write_live(live.outputs, is_safe);
+        }
+    }
+
+    fn write_live(&self, outputs: SavedOutputs, is_safe: bool) {
+        let is_needed = !outputs.is_empty();
+        let live = Live { boot: self.boot.clone(), member: self.member.clone(), is_safe, outputs };
+        let line = serde_json::to_string(&live).expect("texts and numbers") + "\n";
+        // Truncating or renaming would make ext4 flush the file. Bytes after the first line are ignored.
+        let file =
+            OpenOptions::new().write(true).create(is_needed).truncate(false).mode(0o600).open(&self.live);
+        if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes()))
+            && is_needed
+        {
+            static LOGGED: Once = Once::new();
+            let path = self.live.display();
+            LOGGED.call_once(|| {
+                log::warn!("cannot write {path}: {error}. After a crash, timed outputs may stay on")
+            });
+            // An outdated file would hide a running deadline.
+            drop(fs::remove_file(&self.live));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use solder_control::device::controller::Saved;
+
+    fn lamp(version: u64) -> SavedOutputs {
+        let wires = [("hall/switch".to_owned(), true)].into();
+        [("lamp".to_owned(), Saved { millionths: 1, seen: 17, version, wires, ..Saved::default() })].into()
+    }
+
+    #[test]
+    fn the_newest_state_is_read() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let files = StateFiles::new(dir.path(), "a");
+        let read = |files: &StateFiles| files.read(&BTreeMap::new());
+        files.write(lamp(1000), Some(lamp(3))).expect("free space");
+        files.write(lamp(4), None).expect("free space");
+        assert_eq!(read(&files), (lamp(4), lamp(3)));
+        assert_eq!(read(&StateFiles { boot: "after a reboot".into(), ..files.clone() }).0, lamp(3));
+        assert_eq!(read(&StateFiles::new(dir.path(), "another member")).0, lamp(3));
+        files.write(lamp(4), Some(SavedOutputs::new())).expect("free space");
+        assert!(!dir.path().join(DURABLE).exists());
+    }
+
+    #[test]
+    fn a_file_of_an_older_version_is_read_and_a_damaged_one_is_named() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let read = |text: &str| {
+            fs::write(dir.path().join(DURABLE), text).expect("free space");
+            StateFiles::new(dir.path(), "a").read_durable()
+        };
+        let old = read("format = 1\n[outputs.lamp]\nmillionths = 1000000\nseen = 17\n").expect("format 1");
+        assert_eq!(old["lamp"], Saved { millionths: 1_000_000, seen: 17, ..Saved::default() });
+        for (text, expected) in
+            [("format = ", "is damaged"), ("format = 2", "newer version"), ("", "is damaged")]
+        {
+            assert!(
+                read(text).is_err_and(|error| error.contains(DURABLE) && error.contains(expected)),
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! What a board offers besides the store: devices, services, DNS, MQTT and pigpio. This crate is internal, and its API
+//! may change at any time.
+
+#[cfg(feature = "gpio")]
+pub mod devices;
+pub mod dns;
+#[cfg(feature = "gpio")]
+pub mod mqtt;
+#[cfg(feature = "gpio")]
+pub mod pigpio;
+pub mod programs;
+pub mod services;

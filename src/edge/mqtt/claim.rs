@@ -1,0 +1,156 @@
+//! Decides which topic prefix this cluster uses when several clusters share a broker.
+//!
+//! Each cluster generates a random ID, called its *mark*, and keeps it in its store. The retained message
+//! `solder/cluster` holds the mark of the cluster that owns the prefix `solder`. Any other cluster switches to a prefix
+//! with digits of its own mark, such as `solder-1a2b`. It keeps that prefix unless it finds another cluster there.
+//!
+//! If two clusters start at the same moment, both find no mark and both publish their own. The last mark wins, because
+//! the broker delivers the messages to both clusters in the same order.
+//!
+//! The cluster ID cannot serve as the mark. As in etcd, it depends only on the URLs and the token, so boards with
+//! default settings have the same cluster ID.
+//!
+//! A copied SD card has the same mark. So the key `mqtt/origin/<member>` records the name and hardware of each
+//! publishing board. If both have changed, the data is a copy and gets a new mark. A renamed board, or a card in a
+//! replacement board, keeps the mark.
+
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use solder_base::types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
+use solder_control::device::txn::{if_unchanged, put};
+use solder_node::member::{Cluster, Hardware};
+
+use super::{publication::Message, session::Session, topics::Topics};
+
+/// Holds the mark and the prefix, separated by a space.
+const KEY: &str = "mqtt/cluster";
+
+const ORIGIN: &str = "mqtt/origin/";
+
+const PREFIX: &str = "solder";
+
+/// How long another cluster may take from finding no mark to writing its own.
+const SETTLE: Duration = Duration::from_secs(1);
+
+/// Identifies this machine, and the data directory on it.
+pub(super) fn hardware_id(data_dir: &Path) -> String {
+    let path = data_dir.canonicalize().unwrap_or_default();
+    let origin = [&Hardware::here().mark(0)[..], path.as_os_str().as_encoded_bytes()].concat();
+    format!("{:08x}", crc32fast::hash(&origin))
+}
+
+/// A cluster's mark, and the topic prefix that the cluster uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Claim {
+    pub(super) mark: String,
+    pub(super) prefix: String,
+}
+
+impl Claim {
+    pub(super) fn new() -> Claim {
+        Claim { mark: format!("{:016x}", fastrand::u64(..)), prefix: PREFIX.to_owned() }
+    }
+
+    /// Reads the claim from the store. The first time, this needs a quorum.
+    pub(super) async fn of_cluster(cluster: &Cluster, hardware: &str) -> Result<Claim, Error> {
+        let origin_key = Bytes::from(&*format!("{ORIGIN}{}", cluster.id()));
+        let origin = format!("{hardware} {}", cluster.name());
+        loop {
+            let (rows, _) = cluster.read_here(KeyRange::single(KEY.as_bytes())).await?;
+            let (origins, _) = cluster.read_here(KeyRange::single(origin_key.clone())).await?;
+            let known = origins.first().map(|row| String::from_utf8_lossy(&row.value).into_owned());
+            let parts = known.as_ref().and_then(|known| known.split_once(' '));
+            let is_copy = parts.is_some_and(|(was_hardware, was_name)| {
+                was_hardware != hardware && was_name != cluster.name()
+            });
+            let claim = rows.first().and_then(|row| Claim::parse(&row.value)).filter(|_| !is_copy);
+            let mut writes = vec![put(origin_key.clone(), &*origin, LeaseId::NONE)];
+            match claim {
+                Some(claim) if known.as_ref() == Some(&origin) || !cluster.is_current() => return Ok(claim),
+                Some(_) => {}
+                None => writes.push(Claim::new().put()),
+            }
+            // Another board may have written a claim that this board has not seen yet.
+            let revision = rows.first().map_or(Revision(0), |row| row.rev.main);
+            if cluster.txn(if_unchanged(KEY.into(), revision, writes)).await?.succeeded && is_copy {
+                log::warn!(
+                    "MQTT: this board has a copy of another board's data, so it takes a new identity at the broker"
+                );
+            }
+        }
+    }
+
+    pub(super) async fn keep(&self, cluster: &Cluster) -> Result<(), Error> {
+        cluster.txn(TxnRequest { success: vec![self.put()], ..TxnRequest::default() }).await.map(drop)
+    }
+
+    fn text(&self) -> String {
+        format!("{} {}", self.mark, self.prefix)
+    }
+
+    fn put(&self) -> TxnOp {
+        put(KEY.into(), &*self.text(), LeaseId::NONE)
+    }
+
+    /// Returns `None` if the value is invalid, which means that another program wrote the key.
+    fn parse(value: &[u8]) -> Option<Claim> {
+        let (mark, prefix) = std::str::from_utf8(value).ok()?.split_once(' ')?;
+        let is_mark = mark.len() == 16 && mark.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let claim = Claim { mark: mark.to_owned(), prefix: prefix.to_owned() };
+        let is_prefix = claim.prefixes().any(|known| known == prefix);
+        (is_mark && is_prefix).then_some(claim)
+    }
+
+    fn prefixes(&self) -> impl Iterator<Item = String> {
+        let digits =
+            [4, 8, 16].map(|digits| format!("{PREFIX}-{}", self.mark.get(..digits).unwrap_or(&self.mark)));
+        [PREFIX.to_owned()].into_iter().chain(digits)
+    }
+
+    /// The next prefix to try, after another cluster was found at this one.
+    pub(super) fn next(&self) -> Claim {
+        let prefix = self.prefixes().skip_while(|prefix| *prefix != self.prefix).nth(1);
+        Claim { mark: self.mark.clone(), prefix: prefix.unwrap_or(PREFIX.to_owned()) }
+    }
+
+    /// Tells whether this is the mark of another cluster.
+    pub(super) fn is_foreign(&self, mark: &[u8]) -> bool {
+        !mark.is_empty() && mark != self.mark.as_bytes()
+    }
+
+    /// Publishes the mark if the broker has none. Returns false if the topics belong to another cluster. The session
+    /// stays subscribed, so it receives later changes of the mark.
+    pub(super) async fn establish(&self, session: &mut Session, topics: &Topics) -> Result<bool, String> {
+        let topic = topics.cluster();
+        let mut mark = Vec::new();
+        session.read(std::slice::from_ref(&topic), |received| mark = received.text).await?;
+        if mark.is_empty() {
+            session.publish(&[Message { topic, text: self.mark.clone() }]).await?;
+            session.hear_until(Instant::now() + SETTLE, |received| mark = received.text).await?;
+        }
+        Ok(!self.is_foreign(&mark))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefixes_one_after_the_other() {
+        let mut claim = Claim::parse(b"1a2b3c4d5e6f7081 solder").expect("a claim");
+        let mut seen = Vec::new();
+        for _ in 0..5 {
+            seen.push(claim.prefix.clone());
+            assert_eq!(Claim::parse(claim.text().as_bytes()), Some(claim.clone()));
+            claim = claim.next();
+        }
+        assert_eq!(seen, ["solder", "solder-1a2b", "solder-1a2b3c4d", "solder-1a2b3c4d5e6f7081", "solder"]);
+        for text in ["", "1a2b3c4d5e6f7081", "1a2b3c4d5e6f7081 solder-0000", "1a2b solder"] {
+            assert_eq!(Claim::parse(text.as_bytes()), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Executes commands from the broker in background tasks, because some take seconds and must not block the session.
+
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
+
+use smol::{LocalExecutor, Task, lock::Semaphore};
+use solder_base::signal::within;
+use solder_control::device::{Action, DeviceName};
+
+use crate::devices::{Client, Command, Failure, View, When};
+
+/// The maximum number of devices with an unfinished command.
+const DEVICES_MAX: usize = 256;
+
+/// The maximum number of commands that run concurrently.
+const RUNNING_MAX: usize = 16;
+
+/// How long a command may wait for its turn. After that it is dropped, because switching so late would surprise people.
+const WAIT: Duration = Duration::from_secs(5);
+
+/// The client name that appears in `State::by`.
+const CLIENT: &str = "MQTT";
+
+pub(super) struct Commands {
+    view: View,
+    executor: Rc<LocalExecutor<'static>>,
+    tasks: BTreeMap<DeviceName, Task<()>>,
+    places: Rc<Semaphore>,
+}
+
+impl Commands {
+    pub(super) fn new(view: View, executor: Rc<LocalExecutor<'static>>) -> Commands {
+        Commands { view, executor, tasks: BTreeMap::new(), places: Rc::new(Semaphore::new(RUNNING_MAX)) }
+    }
+
+    pub(super) fn begin(&mut self, device: DeviceName, action: Action) {
+        self.tasks.retain(|_, task| !task.is_finished());
+        // The newest command for a device wins, so cancel the previous command.
+        drop(self.tasks.remove(&device));
+        if self.tasks.len() >= DEVICES_MAX {
+            return log::warn!(
+                "a command by MQTT for {device} is ignored: {DEVICES_MAX} others are not finished"
+            );
+        }
+        let (view, places, name) = (self.view.clone(), self.places.clone(), device.clone());
+        let task = self.executor.spawn(async move {
+            let Some(_place) = within(WAIT, places.acquire()).await else {
+                return log::warn!("a command by MQTT for {name} was not carried out: others took too long");
+            };
+            let client = Client { name: CLIENT.to_owned(), is_here: false };
+            if let Err(failure) = view.command(&name, &Command::Act(action), &client, When::Now).await {
+                let why = match failure {
+                    Failure::Device(why) | Failure::Away(why) | Failure::Unknown(why) => why,
+                    Failure::Cluster(error) => error.to_string(),
+                };
+                log::warn!("a command by MQTT for {name} did not succeed: {why}");
+            }
+        });
+        self.tasks.insert(device, task);
+    }
+}

@@ -1,0 +1,90 @@
+//! Elects one publisher among the boards that are configured with the same broker.
+//!
+//! The broker decides. The publisher connects with a client ID that the whole cluster shares, and a broker keeps only
+//! one session per client ID (MQTT 3.1.1, 3.1.4). So each command goes to exactly one board, even during a takeover or
+//! without a quorum.
+//!
+//! The other boards stand by, each with its own client ID. They send queries to `solder/publisher-query`, and the
+//! publisher replies on `solder/publisher-reply`. A board takes over if no reply arrives, or if it has a quorum and the
+//! publisher does not.
+
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use solder_node::member::Cluster;
+
+use super::{
+    publication::{Message, OFFLINE, ONLINE},
+    session::{Received, Session},
+    topics::Topics,
+};
+
+const QUERY_INTERVAL: Duration = Duration::from_secs(4);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a publisher may take to answer. The shorter time applies if the broker says that there is no publisher.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+const VACANCY_TIMEOUT: Duration = Duration::from_millis(300);
+
+#[derive(Deserialize, Serialize)]
+struct Reply {
+    board: String,
+    member: String,
+    quorum: bool,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Verdict {
+    TakeOver,
+    /// The publisher uses this cluster's mark, but is not another member. One of the two boards has a copy of the
+    /// other's data.
+    Copy(String),
+}
+
+pub(super) fn reply(cluster: &Cluster, topics: &Topics) -> Message {
+    let reply =
+        Reply { board: cluster.name(), member: cluster.id().to_string(), quorum: cluster.is_current() };
+    Message { topic: topics.publisher_reply(), text: serde_json::to_string(&reply).expect("texts") }
+}
+
+/// Waits as long as another board publishes.
+pub(super) async fn stand_by(
+    session: &mut Session,
+    cluster: &Cluster,
+    topics: &Topics,
+) -> Result<Verdict, String> {
+    let mut is_online = false;
+    session.subscribe(&[topics.publisher_reply()]).await?;
+    session.read(&[topics.bridge()], |received| is_online |= received.text == ONLINE.as_bytes()).await?;
+    let (mut known, mut was_cut_off) = (String::new(), false);
+    loop {
+        session.send(&Message { topic: topics.publisher_query(), text: cluster.name() }, false).await?;
+        let deadline = Instant::now() + if is_online { REPLY_TIMEOUT } else { VACANCY_TIMEOUT };
+        let parse = |received: Received| serde_json::from_slice::<Reply>(&received.text).ok();
+        let mut reply = session.find(deadline, parse).await?;
+        if reply.is_none() && is_online {
+            // This board's own connection may have stalled. A read waits until the broker has delivered any delayed
+            // messages.
+            session.read(&[], |received| reply = reply.take().or(parse(received))).await?;
+        }
+        let Some(reply) = reply else { return Ok(Verdict::TakeOver) };
+        let is_member =
+            || cluster.named_members().keys().any(|id| *id != cluster.id() && id.to_string() == reply.member);
+        // A board that has just joined may be missing from this board's list until the barrier has passed.
+        if !is_member() && cluster.is_current() && cluster.read_barrier().await.is_ok() && !is_member() {
+            return Ok(Verdict::Copy(reply.board));
+        }
+        // Require two such replies in a row, so that a Raft election does not move the publisher.
+        let is_cut_off = !reply.quorum && cluster.is_current();
+        if std::mem::replace(&mut was_cut_off, is_cut_off) && is_cut_off {
+            return Ok(Verdict::TakeOver);
+        }
+        if known != reply.board {
+            log::info!("MQTT: {:?} publishes the devices. This board stands by to take over", reply.board);
+            known = reply.board;
+        }
+        let is_gone = |received: Received| (received.text == OFFLINE.as_bytes()).then_some(());
+        let interval = if is_cut_off { RECHECK_INTERVAL } else { QUERY_INTERVAL };
+        is_online = session.find(Instant::now() + interval, is_gone).await?.is_none();
+    }
+}

@@ -1,0 +1,127 @@
+//! Publishes the devices of all boards over MQTT with Home Assistant discovery, and executes commands from the broker.
+//!
+//! ```text
+//!   devices::View --House--> Publication --messages that differ--> Session --> broker
+//!                                 ^---------retained messages-----    |
+//!   devices::View <-------- Commands <-----------commands-------------'
+//! ```
+//!
+//! Retained messages outlive boards, devices and the publishing board. So each session first reads the retained
+//! messages and corrects them (see `publication`). If several boards use the same broker, `election` chooses one
+//! publisher.
+//!
+//! `topics` has the table of topics. `claim` explains what happens if other clusters use the same broker.
+
+mod claim;
+mod classes;
+mod commands;
+mod discovery;
+mod election;
+mod identifiers;
+mod publication;
+mod publisher;
+mod session;
+mod topics;
+mod wire;
+
+use std::{
+    path::PathBuf,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use async_io::Timer;
+use smol::LocalExecutor;
+
+pub use self::classes::{classes, units_of};
+use self::publisher::Publisher;
+use crate::devices::View;
+use solder_base::input::percent::decode_path;
+use solder_base::{logging::Reminder, types::Backoff};
+use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
+
+const RETRY: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
+// The debug output is logged, so it omits the password.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("{}://{host}:{port}", if *tls == Tls::Off { "mqtt" } else { "mqtts" })]
+pub struct Broker {
+    pub host: String,
+    pub port: u16,
+    pub user: Option<(String, String)>,
+    pub tls: Tls,
+}
+
+/// Whether the connection uses TLS, and how the broker's certificate is verified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Tls {
+    Off,
+    /// Trust the system's CAs.
+    SystemCas,
+    /// Trust the certificates in this file: the broker's CA, or the broker's own certificate.
+    Ca(PathBuf),
+}
+
+impl Broker {
+    /// Returns the credentials to try: first as written in the URL, then percent-decoded if that differs. Older
+    /// versions did not decode them.
+    fn logins(&self) -> Vec<(String, String)> {
+        let Some(written) = &self.user else { return Vec::new() };
+        let decoded = decode(&written.0).zip(decode(&written.1)).filter(|decoded| decoded != written);
+        [written.clone()].into_iter().chain(decoded).collect()
+    }
+}
+
+/// Returns `None` if the text is not valid percent-encoding.
+fn decode(text: &str) -> Option<String> {
+    String::from_utf8(decode_path(text).ok()?).ok()
+}
+
+/// Publishes until the future is dropped. Reconnects whenever the connection to the broker is lost.
+pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc<LocalExecutor<'static>>) {
+    let cluster = view.cluster().clone();
+    let mut publisher = Publisher::new(view, broker.clone(), claim::hardware_id(&data_dir), executor);
+    // Pauses and log intervals grow, because a broker may be offline for weeks.
+    let no_failures = || (Instant::now(), Reminder::after(Duration::ZERO), Backoff::new(RETRY, RETRY_MAX));
+    let (mut since, mut reminder, mut backoff) = no_failures();
+    loop {
+        let begin = Instant::now();
+        let ended = publisher.serve().await;
+        // Only a lasting connection resets them: some brokers accept every connection and close it soon.
+        if begin.elapsed() > RETRY_MAX {
+            (since, reminder, backoff) = no_failures();
+        }
+        let Err(error) = ended else { continue };
+        let details = format!("devices are not published at {broker:?} now: {error}");
+        let condition = MQTT_NOT_RUNNING
+            .with(details, "check that the broker is running, and this board's `mqtt` setting");
+        if reminder.is_due(error, since.elapsed()) {
+            log::warn!("{condition}");
+        }
+        cluster.report(condition);
+        // The jitter keeps two boards that took over at the same moment from colliding again.
+        Timer::after(backoff.next_pause().mul_f64(0.75 + fastrand::f64() / 2.0)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logins_as_written_and_decoded() {
+        let logins = |user: &str, password: &str| {
+            let user = Some((user.to_owned(), password.to_owned()));
+            Broker { host: "broker".into(), port: 1883, user, tls: Tls::Off }.logins()
+        };
+        let login = |user: &str, password: &str| (user.to_owned(), password.to_owned());
+        assert_eq!(logins("home", "plain"), [login("home", "plain")]);
+        assert_eq!(logins("home", "s%C3%A9%20%25"), [login("home", "s%C3%A9%20%25"), login("home", "sé %")]);
+        assert_eq!(logins("a%3Ab", ""), [login("a%3Ab", ""), login("a:b", "")]);
+        for password in ["cret%", "50%é", "%+1", "%FF"] {
+            assert_eq!(logins("home", password), [login("home", password)]);
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! Sends pigpio notifications: level changes of watched lines, watchdog timeouts, and a keep-alive once a minute.
+//!
+//! A report holds the levels of all lines, and a client detects edges by comparing it with the previous report. If a
+//! line has changed without a report, the client misses that line's first edge. pigpio.py starts comparing when it
+//! connects, and every client compares once it watches a line. So these clients get reports for all lines, and ignore
+//! the lines that they do not watch.
+//!
+//! pigpio.py also reads reports in a separate thread. A program that sets a pull resistor and then watches the line is
+//! faster than that thread, which would then mistake the pull for an edge. So if a call that sets up or reads a line
+//! changes a line that a client compares but does not watch yet, its response is delayed by `TAKING`.
+
+use std::{
+    cell::{OnceCell, RefCell},
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use futures_lite::future::or;
+use smol::channel::{Receiver, Sender, bounded};
+use solder_base::signal::{Signal, moment, returning};
+
+use super::protocol::Report;
+use crate::devices::Levels;
+
+/// The maximum number of notification handles, matching pigpio's limit.
+const HANDLES_MAX: u32 = 256;
+
+/// The maximum number of unread reports per client. The oldest are dropped first, which the sequence numbers reveal.
+const REPORTS_MAX: usize = 256;
+
+const ALIVE: Duration = Duration::from_secs(60);
+
+/// The time that a client is given to process a report.
+pub(super) const TAKING: Duration = Duration::from_millis(10);
+
+pub(super) struct Notifier {
+    begun: Instant,
+    state: RefCell<State>,
+    /// Wakes `run` when a watchdog is set.
+    poke: Signal,
+    /// Changes that are not in `state` yet.
+    changes: OnceCell<Receiver<Levels>>,
+}
+
+#[derive(Default)]
+struct State {
+    levels: Levels,
+    handles: BTreeMap<u32, Handle>,
+    watchdogs: BTreeMap<u32, Watchdog>,
+    /// Counts the changes of lines that a client compares but does not watch yet.
+    unwatched: u64,
+}
+
+/// A client's subscription to the lines in the bit mask `lines`.
+struct Handle {
+    lines: Levels,
+    /// The client compares each report with the levels that it knew before.
+    compares: bool,
+    /// An unwatched line has changed, and the client has not received a report of that yet.
+    is_behind: bool,
+    told: Instant,
+    reports: Sender<(u16, Report)>,
+    sequence: u16,
+}
+
+struct Watchdog {
+    timeout: Duration,
+    changed: Instant,
+}
+
+impl Handle {
+    fn tell(&mut self, now: Instant, report: Report) {
+        // Dropped reports still use up a sequence number.
+        self.sequence = self.sequence.wrapping_add(1);
+        self.told = now;
+        // Clients ignore the levels in watchdog and keep-alive reports.
+        self.is_behind &= report.flags != 0;
+        let _ = self.reports.force_send((self.sequence, report));
+    }
+}
+
+impl Notifier {
+    pub(super) fn new() -> Notifier {
+        let begun = Instant::now();
+        Notifier { begun, state: RefCell::default(), poke: Signal::new(), changes: OnceCell::new() }
+    }
+
+    /// Returns pigpio's tick: a microsecond counter that wraps around every 72 minutes.
+    pub(super) fn tick(&self) -> u32 {
+        self.begun.elapsed().as_micros() as u32
+    }
+
+    /// Opens a handle that watches no lines yet. `known` holds the levels that the client last read, if any. The client
+    /// compares reports with those levels. Returns `None` if all handles are in use.
+    pub(super) fn open(&self, known: Option<Levels>) -> Option<(u32, Receiver<(u16, Report)>)> {
+        let mut state = self.state.borrow_mut();
+        let free = (0..HANDLES_MAX).find(|handle| !state.handles.contains_key(handle))?;
+        let (reports, receiver) = bounded(REPORTS_MAX);
+        let (now, levels) = (Instant::now(), state.levels);
+        let mut handle =
+            Handle { lines: 0, compares: known.is_some(), is_behind: false, told: now, reports, sequence: 0 };
+        if known.is_some_and(|known| known != levels) {
+            handle.tell(now, Report { flags: 0, tick: self.tick(), levels });
+        }
+        state.handles.insert(free, handle);
+        Some((free, receiver))
+    }
+
+    pub(super) fn close(&self, handle: u32) -> bool {
+        self.state.borrow_mut().handles.remove(&handle).is_some()
+    }
+
+    pub(super) fn watch(&self, handle: u32, lines: Levels) -> bool {
+        let mut state = self.state.borrow_mut();
+        let found = state.handles.get_mut(&handle).map(|handle| {
+            handle.lines = lines;
+            handle.compares |= lines != 0;
+        });
+        self.poke.raise();
+        found.is_some()
+    }
+
+    /// Sets the watchdog of a line. A timeout of zero removes it.
+    pub(super) fn guard(&self, line: u32, timeout: Duration) {
+        let watchdogs = &mut self.state.borrow_mut().watchdogs;
+        if timeout.is_zero() {
+            watchdogs.remove(&line);
+        } else {
+            watchdogs.insert(line, Watchdog { timeout, changed: Instant::now() });
+        }
+        self.poke.raise();
+    }
+
+    /// Returns the number of changes of lines that a client compares but does not watch yet.
+    pub(super) fn unwatched(&self) -> u64 {
+        self.state.borrow().unwatched
+    }
+
+    /// Reports all changes that have happened already.
+    pub(super) fn catch_up(&self) {
+        while let Some(Ok(levels)) = self.changes.get().map(Receiver::try_recv) {
+            self.changed(levels);
+        }
+        let (now, tick) = (Instant::now(), self.tick());
+        let mut state = self.state.borrow_mut();
+        let State { levels, handles, .. } = &mut *state;
+        for handle in handles.values_mut().filter(|handle| handle.is_behind) {
+            handle.tell(now, Report { flags: 0, tick, levels: *levels });
+        }
+    }
+
+    pub(super) async fn run(&self, changes: Receiver<Levels>) {
+        let changes = self.changes.get_or_init(|| changes);
+        loop {
+            let changed = async { Some(changes.recv().await) };
+            let due = returning(or(self.poke.raised(), moment(self.next())), None);
+            match or(changed, due).await {
+                Some(Ok(levels)) => {
+                    self.changed(levels);
+                    self.catch_up();
+                }
+                Some(Err(_)) => return,
+                None => self.look(),
+            }
+        }
+    }
+
+    fn next(&self) -> Option<Instant> {
+        let state = self.state.borrow();
+        let watched = state.handles.values().filter(|handle| handle.lines != 0);
+        let alive = watched.map(|handle| handle.told + ALIVE);
+        alive.chain(state.watchdogs.values().map(|dog| dog.changed + dog.timeout)).min()
+    }
+
+    fn changed(&self, levels: Levels) {
+        let (now, tick) = (Instant::now(), self.tick());
+        let mut state = self.state.borrow_mut();
+        let moved = std::mem::replace(&mut state.levels, levels) ^ levels;
+        for (line, dog) in &mut state.watchdogs {
+            if moved >> line & 1 == 1 {
+                dog.changed = now;
+            }
+        }
+        let State { handles, unwatched, .. } = &mut *state;
+        for handle in handles.values_mut() {
+            if handle.compares && moved & !handle.lines != 0 {
+                handle.is_behind = true;
+                *unwatched += 1;
+            }
+            if moved & handle.lines != 0 {
+                handle.tell(now, Report { flags: 0, tick, levels });
+            }
+        }
+    }
+
+    /// Sends the watchdog and keep-alive reports that are due.
+    fn look(&self) {
+        let (now, tick) = (Instant::now(), self.tick());
+        let mut state = self.state.borrow_mut();
+        let State { levels, handles, watchdogs, .. } = &mut *state;
+        for (line, dog) in watchdogs {
+            if dog.changed + dog.timeout <= now {
+                dog.changed = now;
+                for handle in handles.values_mut().filter(|handle| handle.lines >> line & 1 == 1) {
+                    handle.tell(now, Report { flags: Report::watchdog(*line), tick, levels: *levels });
+                }
+            }
+        }
+        for handle in handles.values_mut().filter(|handle| handle.lines != 0 && handle.told + ALIVE <= now) {
+            handle.tell(now, Report { flags: Report::ALIVE, tick, levels: *levels });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn levels(reports: &Receiver<(u16, Report)>) -> Vec<Levels> {
+        std::iter::from_fn(|| reports.try_recv().ok()).map(|(_, report)| report.levels).collect()
+    }
+
+    /// pigpio.py reads the levels when it connects, and sets a pull before it watches the line.
+    #[test]
+    fn a_client_that_compares_knows_the_level_before_the_first_edge() {
+        let notifier = Notifier::new();
+        notifier.changed(0b001);
+        let (handle, reports) = notifier.open(Some(0b000)).expect("free");
+        assert_eq!(levels(&reports), [0b001], "it has changed since the client has read it");
+        notifier.changed(0b101);
+        notifier.catch_up();
+        assert!(notifier.watch(handle, 0b100));
+        notifier.changed(0b001);
+        assert_eq!(levels(&reports), [0b101, 0b001]);
+        // This also holds for a line that is watched later.
+        notifier.changed(0b011);
+        notifier.catch_up();
+        assert!(notifier.watch(handle, 0b110));
+        notifier.changed(0b001);
+        assert_eq!(levels(&reports), [0b011, 0b001]);
+    }
+
+    /// Node-RED reads the levels right before it watches a line.
+    #[test]
+    fn other_clients_hear_nothing_before_they_watch() {
+        let notifier = Notifier::new();
+        let (handle, reports) = notifier.open(None).expect("free");
+        notifier.changed(0b100);
+        notifier.catch_up();
+        assert_eq!(levels(&reports), [0; 0]);
+        assert!(notifier.watch(handle, 0b100));
+        // The other end of a cable changes first.
+        notifier.changed(0b110);
+        notifier.changed(0b010);
+        notifier.catch_up();
+        assert_eq!(levels(&reports), [0b010]);
+    }
+
+    #[test]
+    fn a_slow_client_gets_the_newest_levels() {
+        let notifier = Notifier::new();
+        let (handle, reports) = notifier.open(None).expect("free");
+        assert!(notifier.watch(handle, Levels::MAX));
+        (1..=REPORTS_MAX as Levels + 1).for_each(|levels| notifier.changed(levels));
+        assert_eq!(levels(&reports).last(), Some(&(REPORTS_MAX as Levels + 1)));
+    }
+}

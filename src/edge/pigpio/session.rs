@@ -1,0 +1,315 @@
+//! Serves one pigpio connection: executes its commands, and sends its notification reports.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::TcpStream,
+    time::Duration,
+};
+
+use async_io::{Async, Timer};
+use futures_lite::{
+    AsyncReadExt as _, AsyncWriteExt as _,
+    future::{or, yield_now},
+};
+use rustix::net::sockopt;
+use smol::channel::Receiver;
+use solder_control::device::Level;
+
+use super::{
+    notifier::{Notifier, TAKING},
+    pins::Pins,
+    protocol::{CALL_BYTES, Call, Report, errors},
+};
+use crate::devices::{Bias, Levels, PinCall, PinError};
+
+/// The number of lines that pigpio supports.
+const LINES: u32 = 54;
+/// The number of "user GPIOs": the lines that programs may use, and that reports have bits for.
+const LINES_OF_USERS: u32 = 32;
+
+/// The version and hardware revision to report. 79 is pigpio's newest version, and the revision is a Raspberry Pi 4.
+const VERSION: i32 = 79;
+const HARDWARE: i32 = 0x00c0_3111;
+
+/// The idle time after which TCP keep-alive probes start.
+const GONE: Duration = Duration::from_secs(60);
+
+/// The default PWM range, which is the duty cycle value that means fully on.
+const RANGE: u32 = 255;
+const SERVO_PULSES: (u32, u32) = (500, 2500);
+const WATCHDOG_MS_MAX: u32 = 60_000;
+const FILTER_US_MAX: u32 = 300_000;
+
+/// What all connections of a listener share.
+pub(super) struct Server {
+    pins: Pins,
+    notifier: Notifier,
+    /// The PWM ranges that clients have set, by line. All other lines use `RANGE`.
+    ranges: RefCell<BTreeMap<u32, u32>>,
+    keeps_first: bool,
+}
+
+/// The state of one connection.
+#[derive(Default)]
+struct Session {
+    /// The notification handles that the client has opened.
+    handles: BTreeSet<u32>,
+    reports: Option<Receiver<(u16, Report)>>,
+    /// The lines that the client has written.
+    written: BTreeSet<u32>,
+    /// Configured outputs that the client has tried to make inputs, as it does when it closes a line. They are reported
+    /// as inputs, so that the client can reuse them like free lines.
+    closed: BTreeSet<u32>,
+    /// The levels that the client last read.
+    levels: Option<Levels>,
+}
+
+enum Event {
+    Read(usize),
+    Report(u16, Report),
+}
+
+impl Server {
+    pub(super) fn new(pins: Pins, keeps_first: bool) -> Server {
+        Server { pins, notifier: Notifier::new(), ranges: RefCell::default(), keeps_first }
+    }
+
+    pub(super) async fn notify(&self) {
+        self.notifier.run(self.pins.listen().await).await;
+    }
+
+    pub(super) async fn serve(&self, stream: Async<TcpStream>) -> io::Result<()> {
+        stream.get_ref().set_nodelay(true)?;
+        // Without keep-alive, a client that vanished would occupy a connection slot forever.
+        sockopt::set_socket_keepalive(&stream, true)?;
+        sockopt::set_tcp_keepidle(&stream, GONE)?;
+        sockopt::set_tcp_keepintvl(&stream, GONE / 6)?;
+        // Probes are not sent while notifications are unacknowledged.
+        sockopt::set_tcp_user_timeout(&stream, 2 * GONE.as_millis() as u32)?;
+        let mut session = Session::default();
+        let ended = self.converse(stream, &mut session).await;
+        for handle in session.handles {
+            self.notifier.close(handle);
+        }
+        ended
+    }
+
+    async fn converse(&self, mut stream: Async<TcpStream>, session: &mut Session) -> io::Result<()> {
+        let (mut head, mut filled) = ([0; CALL_BYTES], 0);
+        loop {
+            let event = {
+                // This is cancel-safe: unread bytes stay in the socket.
+                let read = async { stream.read(&mut head[filled..]).await.map(Event::Read) };
+                let report = async {
+                    if let Some(reports) = &session.reports
+                        && let Ok((sequence, report)) = reports.recv().await
+                    {
+                        return Ok(Event::Report(sequence, report));
+                    }
+                    std::future::pending().await
+                };
+                or(read, report).await?
+            };
+            match event {
+                Event::Read(0) => return Ok(()),
+                Event::Read(bytes) => filled += bytes,
+                Event::Report(sequence, report) => stream.write_all(&report.bytes(sequence)).await?,
+            }
+            if filled < CALL_BYTES {
+                continue;
+            }
+            filled = 0;
+            let Some(call) = Call::parse(&head) else {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "that is not pigpio's protocol"));
+            };
+            let mut extension = vec![0; call.extension as usize];
+            stream.read_exact(&mut extension).await?;
+            let unwatched = self.notifier.unwatched();
+            let result = self.answer(&call, &extension, session).await.unwrap_or_else(|error| error);
+            // Report the call's changes before responding, because the caller may watch the same line next.
+            self.notifier.catch_up();
+            yield_now().await;
+            let may_watch_next = matches!(call.command, 0 | 2 | 3 | 97);
+            if may_watch_next && self.notifier.unwatched() != unwatched {
+                Timer::after(TAKING).await;
+            }
+            stream.write_all(&call.answer(result)).await?;
+        }
+    }
+
+    async fn answer(&self, call: &Call, extension: &[u8], session: &mut Session) -> Result<i32, i32> {
+        let Call { command, p1, p2, .. } = *call;
+        match command {
+            0..=4 if p1 >= LINES => return Err(errors::BAD_GPIO),
+            5..=9 | 22..=24 | 37 | 83 | 84 | 97 | 98 if p1 >= LINES_OF_USERS => {
+                return Err(errors::BAD_USER_GPIO);
+            }
+            _ => {}
+        }
+        match command {
+            0 => self.set_mode(p1, p2, session).await,
+            1 if session.closed.contains(&p1) => Ok(0),
+            1 => self.pin(PinCall::IsOutput(p1)).await,
+            2 => {
+                let bias = [Bias::None, Bias::PullDown, Bias::PullUp];
+                let bias = bias.get(p2 as usize).ok_or(errors::BAD_PUD)?;
+                self.pin(PinCall::Pull(p1, *bias)).await
+            }
+            3 => self.pin(PinCall::Read(p1)).await,
+            4 if p2 > 1 => Err(errors::BAD_LEVEL),
+            4 => self.write(p1, (p2 == 1).into(), session).await,
+            5 => self.set_duty(p1, p2, session).await,
+            6 if !(25..=40_000).contains(&p2) => Err(errors::BAD_DUTYRANGE),
+            6 => {
+                self.ranges.borrow_mut().insert(p1, p2);
+                Ok(p2 as i32)
+            }
+            7 => self.pin(PinCall::SetFrequency(p1, p2)).await,
+            8 => self.set_servo(p1, p2, session).await,
+            9 if p2 > WATCHDOG_MS_MAX => Err(errors::BAD_WDOG_TIMEOUT),
+            9 => {
+                self.notifier.guard(p1, Duration::from_millis(p2.into()));
+                Ok(0)
+            }
+            10 => {
+                let levels = self.pin(PinCall::Levels).await?;
+                session.levels = Some(levels as Levels);
+                Ok(levels)
+            }
+            // Lines from 32 upwards are internal to the board.
+            11 => Ok(0),
+            12 | 14 => self.bank(p1, (command == 14).into(), session).await,
+            13 | 15 => Err(errors::NOT_PERMITTED),
+            16 => Ok(self.notifier.tick() as i32),
+            17 => Ok(HARDWARE),
+            19 => {
+                self.take_edges().await;
+                self.handled(self.notifier.watch(p1, p2))
+            }
+            20 => self.handled(self.notifier.watch(p1, 0)),
+            21 => {
+                session.handles.remove(&p1);
+                self.handled(self.notifier.close(p1))
+            }
+            22 => Ok(self.range(p1) as i32),
+            23 => self.pin(PinCall::Frequency(p1)).await,
+            24 => Ok(RANGE as i32),
+            26 => Ok(VERSION),
+            37 => self.trigger(call, extension, session).await,
+            83 => {
+                let share = u64::from(self.pin(PinCall::Share(p1)).await? as u32) * u64::from(self.range(p1));
+                let whole = u64::from(Level::ON.as_millionths());
+                Ok(((share + whole / 2) / whole) as i32)
+            }
+            84 => match self.pin(PinCall::Servo(p1)).await {
+                Err(errors::NOT_PWM_GPIO) => Err(errors::NOT_SERVO_GPIO),
+                pulse => pulse,
+            },
+            97 | 98 if p2 > FILTER_US_MAX => Err(errors::BAD_FILTER),
+            97 => self.pin(PinCall::Filter(p1, p2)).await,
+            99 => {
+                self.take_edges().await;
+                let (handle, reports) = self.notifier.open(session.levels).ok_or(errors::NO_HANDLE)?;
+                session.handles.insert(handle);
+                session.reports = Some(reports);
+                Ok(handle as i32)
+            }
+            _ => Err(errors::UNKNOWN_COMMAND),
+        }
+    }
+
+    /// Reports pending edges now, so that a client does not receive edges from before its current request.
+    async fn take_edges(&self) {
+        // The call makes the agent process pending edges. If it fails, there are no edges to report.
+        let _ = self.pin(PinCall::Levels).await;
+        self.notifier.catch_up();
+    }
+
+    async fn set_mode(&self, line: u32, mode: u32, session: &mut Session) -> Result<i32, i32> {
+        match mode {
+            0 => {
+                if self.pin(PinCall::MakeInput(line)).await? == 1 {
+                    session.closed.insert(line);
+                }
+                Ok(0)
+            }
+            1 => {
+                session.closed.remove(&line);
+                self.pin(PinCall::MakeOutput(line)).await
+            }
+            // The kernel decides which lines have other uses.
+            2..=7 => Err(errors::NOT_PERMITTED),
+            _ => Err(errors::BAD_MODE),
+        }
+    }
+
+    fn handled(&self, is_there: bool) -> Result<i32, i32> {
+        if is_there { Ok(0) } else { Err(errors::BAD_HANDLE) }
+    }
+
+    fn range(&self, line: u32) -> u32 {
+        self.ranges.borrow().get(&line).copied().unwrap_or(RANGE)
+    }
+
+    async fn pin(&self, call: PinCall) -> Result<i32, i32> {
+        match self.pins.call(call).await {
+            Ok(value) => Ok(value as i32),
+            Err(PinError::Missing) => Err(errors::BAD_GPIO),
+            Err(PinError::Refused) => Err(errors::NOT_PERMITTED),
+            Err(PinError::NoPulses) => Err(errors::NOT_PWM_GPIO),
+        }
+    }
+
+    async fn write(&self, line: u32, level: Level, session: &mut Session) -> Result<i32, i32> {
+        self.switch(line, level.is_on(), PinCall::Write(line, level), session).await
+    }
+
+    /// Executes a call that switches an output. `is_on` says whether the output would be on afterwards.
+    async fn switch(&self, line: u32, is_on: bool, call: PinCall, session: &mut Session) -> Result<i32, i32> {
+        session.closed.remove(&line);
+        let is_first = session.written.insert(line);
+        if self.keeps_first && is_first && !is_on {
+            log::debug!("--pigpio-first-write keep: GPIO{line} stays as it is");
+            return self.pin(PinCall::MakeOutput(line)).await;
+        }
+        self.pin(call).await
+    }
+
+    async fn bank(&self, lines: u32, level: Level, session: &mut Session) -> Result<i32, i32> {
+        for line in (0..LINES_OF_USERS).filter(|line| lines >> line & 1 == 1) {
+            self.write(line, level, session).await?;
+        }
+        Ok(0)
+    }
+
+    async fn set_duty(&self, line: u32, duty: u32, session: &mut Session) -> Result<i32, i32> {
+        let range = self.range(line);
+        if duty > range {
+            return Err(errors::BAD_DUTYCYCLE);
+        }
+        let share = u64::from(duty) * u64::from(Level::ON.as_millionths()) / u64::from(range);
+        let share = Level::millionths(share as u32);
+        self.switch(line, share.is_on(), PinCall::SetShare(line, share), session).await
+    }
+
+    async fn set_servo(&self, line: u32, microseconds: u32, session: &mut Session) -> Result<i32, i32> {
+        let (shortest, longest) = SERVO_PULSES;
+        if microseconds != 0 && !(shortest..=longest).contains(&microseconds) {
+            return Err(errors::BAD_PULSEWIDTH);
+        }
+        let pulse = Duration::from_micros(microseconds.into());
+        self.switch(line, microseconds != 0, PinCall::SetServo(line, pulse), session).await
+    }
+
+    /// Sends a trigger pulse of up to 100 microseconds.
+    async fn trigger(&self, call: &Call, extension: &[u8], session: &mut Session) -> Result<i32, i32> {
+        let Call { p1: line, p2: microseconds, .. } = *call;
+        let Ok(level) = <[u8; 4]>::try_from(extension) else { return Err(errors::BAD_LEVEL) };
+        let level: Level = (u32::from_le_bytes(level) == 1).into();
+        self.write(line, level, session).await?;
+        Timer::after(Duration::from_micros(microseconds.min(100).into())).await;
+        self.write(line, (!level.is_on()).into(), session).await
+    }
+}

@@ -1,0 +1,145 @@
+//! Runs a program as a child of this process.
+
+use std::{os::unix::process::CommandExt as _, process::Stdio};
+
+use futures_lite::{AsyncRead, AsyncReadExt as _, future::zip, io};
+use rustix::process::{Pid, Signal, kill_process_group};
+use solder_base::signal::within;
+
+use super::Program;
+
+/// The number of bytes of a program's output to keep. The rest is read and discarded.
+const OUTPUT_BYTES_MAX: u64 = 4096;
+
+/// A shell that kills its process group if this process dies. Without it, a slow "on" could outlive a crash, and finish after the
+/// "off" that follows the crash.
+struct Guard(smol::process::Child);
+
+impl Guard {
+    /// Returns `None` on a system without a shell.
+    fn start() -> Option<Guard> {
+        let mut shell = std::process::Command::new("/bin/sh");
+        // The shell's stdin closes when this process exits. The shell ignores the signals that a supervisor sends to
+        // all processes of a service.
+        shell.args(["-c", "trap '' INT TERM HUP; read line; kill -KILL 0"]).process_group(0);
+        smol::process::Command::from(shell)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .ok()
+            .map(Guard)
+    }
+}
+
+/// Runs a program without a shell, with `last` as its final argument. Returns its output, or a message for the user.
+pub async fn run(program: &Program, last: Option<&str>) -> Result<String, String> {
+    run_with(program, last, &[]).await
+}
+
+pub(super) async fn run_with(
+    program: &Program,
+    last: Option<&str>,
+    variables: &[(&str, String)],
+) -> Result<String, String> {
+    let Some((name, words)) = program.words.split_first() else { return Err("it has no program".to_owned()) };
+    let mut command = std::process::Command::new(name);
+    command.args(words).args(last).envs(variables.iter().cloned());
+    // Use a separate process group, so that the program can be killed together with its descendants.
+    let guard = last.and_then(|_| Guard::start());
+    let leader = guard.as_ref().map(|guard| guard.0.id());
+    command.process_group(leader.and_then(|id| i32::try_from(id).ok()).unwrap_or(0));
+    let mut child = smol::process::Command::from(command)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .map_err(|error| format!("{name} cannot be started: {error}"))?;
+    let group = i32::try_from(leader.unwrap_or(child.id())).ok().and_then(Pid::from_raw);
+    let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
+        return Err(format!("{name} has no output"));
+    };
+    let ended = within(program.time_limit, async {
+        let printed = zip(text_of(output), text_of(errors)).await;
+        (child.status().await, printed)
+    });
+    let Some((status, (output, errors))) = ended.await else {
+        if let Some(group) = group
+            && let Err(error) = kill_process_group(group, Signal::KILL)
+        {
+            log::warn!("{name} may still run: {error}");
+        }
+        return Err(format!("{name} was killed: its time limit is {:?}", program.time_limit));
+    };
+    // The program has exited normally, so let any background processes that it started keep running.
+    if let Some(mut guard) = guard {
+        drop(guard.0.kill());
+    }
+    let status = status.map_err(|error| format!("{name} cannot be waited for: {error}"))?;
+    if status.success() {
+        return output.map(|text| text.trim().to_owned()).map_err(|error| format!("{name}: {error}"));
+    }
+    let errors = errors.unwrap_or_default();
+    let reason = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it gave no reason").trim();
+    Err(format!("{name} failed with {status}: {reason}"))
+}
+
+pub(super) async fn text_of(mut source: impl AsyncRead + Unpin) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    (&mut source).take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await?;
+    io::copy(source, io::sink()).await?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn ran_within(time_limit: Duration, words: &[&str], level: Option<&str>) -> Result<String, String> {
+        let words = words.iter().map(|word| (*word).to_owned()).collect();
+        smol::block_on(run(&Program { words, time_limit }, level))
+    }
+
+    fn ran(words: &[&str], level: Option<&str>) -> Result<String, String> {
+        ran_within(Duration::from_secs(60), words, level)
+    }
+
+    #[test]
+    fn programs() {
+        assert_eq!(ran(&["/bin/echo", "a  b", "$HOME;"], Some("40%")), Ok("a  b $HOME; 40%".to_owned()));
+        let failed = ran(&["/bin/sh", "-c", "echo no blinds >&2; exit 3"], Some("on"));
+        assert_eq!(failed, Err("/bin/sh failed with exit status: 3: no blinds".to_owned()));
+        // Under an emulator it starts, and ends with status 127.
+        let missing = ran(&["/bin/none"], Some("on"));
+        assert!(missing.as_ref().is_err_and(|error| error.starts_with("/bin/none ")), "{missing:?}");
+        let long = ran(&["/bin/sh", "-c", "head -c 100000 /dev/zero | tr '\\0' x"], Some("on"));
+        assert!(long.is_ok_and(|text| text.len() == 4096));
+    }
+
+    #[test]
+    fn a_program_that_hangs_is_killed_with_what_it_started() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let script = format!("sleep 1000 & echo $! > {}; wait", file.path().display());
+        let mut limit = Duration::from_millis(200);
+        // A busy machine may need longer to start it.
+        let child = loop {
+            let ended = ran_within(limit, &["/bin/sh", "-c", &script], None);
+            assert!(ended.is_err_and(|error| error.contains("was killed")));
+            let child = std::fs::read_to_string(file.path()).expect("it is there");
+            if child.ends_with('\n') {
+                break child;
+            }
+            limit *= 2;
+        };
+        let status = format!("/proc/{}/stat", child.trim());
+        // The killed process may remain a zombie, because its parent is dead and cannot reap it.
+        let is_gone = || std::fs::read_to_string(&status).map_or(true, |stat| stat.contains(") Z "));
+        let ends = std::time::Instant::now() + Duration::from_secs(30);
+        while !is_gone() && std::time::Instant::now() < ends {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        assert!(is_gone());
+    }
+}

@@ -1,0 +1,268 @@
+//! An in-memory cache of all service instances, for frequent lookups. It is loaded at the first lookup.
+//!
+//! A board that is not receiving the cluster's changes does not learn when instances fail. In that case it probes the
+//! instances itself, and returns only those that respond.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    io,
+    net::{SocketAddr, TcpStream},
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use async_io::{Async, Timer};
+use solder_base::{
+    signal::{Signal, join_all, within},
+    types::{Error, KeyRange, NodeId},
+};
+use solder_core::store::RevRecord;
+use solder_node::member::{Cluster, changes_in};
+
+use super::{
+    instance::Instance,
+    names::{REGISTERED, SERVICES, key, of_key},
+};
+
+/// The delay before reloading the cache after an error. Until then, every lookup reads the store.
+const RETRY: Duration = Duration::from_secs(30);
+
+/// Enough for a hundred boards with forty services each. Any client can write more, which disables the cache.
+const INSTANCES_MAX: usize = 4000;
+
+/// The maximum number of instances probed for one lookup.
+const TRIED_MAX: usize = 100;
+
+/// The probe timeout. Instances on a local network respond much sooner, and DNS clients wait longer than this.
+const ANSWER: Duration = Duration::from_millis(500);
+
+/// How long a probe result is cached.
+const TRIED: Duration = Duration::from_secs(5);
+
+/// Instances by service and board.
+type Services = BTreeMap<String, BTreeMap<Rc<str>, Rc<Instance>>>;
+
+/// Instances by service and board, as `GET /services` returns them.
+pub type Listing = BTreeMap<String, BTreeMap<String, Instance>>;
+
+pub struct Catalogue {
+    cluster: Cluster,
+    services: RefCell<Services>,
+    is_loaded: Cell<bool>,
+    wanted: Signal,
+    /// The time and result of recent probes, by address. Only used while this board is not current.
+    tried: RefCell<BTreeMap<SocketAddr, (Instant, bool)>>,
+}
+
+/// A lookup result: one instance of a service, and the board that it runs on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    pub board: Rc<str>,
+    pub instance: Rc<Instance>,
+}
+
+impl Catalogue {
+    pub fn new(cluster: Cluster) -> Catalogue {
+        Catalogue {
+            cluster,
+            services: RefCell::default(),
+            is_loaded: Cell::new(false),
+            wanted: Signal::new(),
+            tried: RefCell::default(),
+        }
+    }
+
+    /// Keeps the cache up to date for as long as the future is polled.
+    pub async fn follow(&self) {
+        self.wanted.raised().await;
+        loop {
+            let ended = self.follow_store().await;
+            self.is_loaded.set(false);
+            self.services.take();
+            if let Err(error) = ended {
+                log::warn!("the services are not held in memory now: {error}");
+                Timer::after(RETRY).await;
+            }
+        }
+    }
+
+    async fn follow_store(&self) -> Result<(), Error> {
+        let (rows, mut stream) = self.cluster.follow(KeyRange::prefix(SERVICES.as_bytes())).await?;
+        self.services.replace(services(&rows));
+        self.is_loaded.set(true);
+        loop {
+            if self.services.borrow().values().map(BTreeMap::len).sum::<usize>() > INSTANCES_MAX {
+                return Err(Error::RequestTooLarge);
+            }
+            let Some(events) = changes_in(stream.next().await?.what) else { return Ok(()) };
+            let mut services = self.services.borrow_mut();
+            events.iter().for_each(|event| change(&mut services, &event.record));
+        }
+    }
+
+    /// Returns all instances of a service, including unhealthy ones. The list is empty if there is no such service.
+    pub async fn all(&self, service: &str) -> Result<Vec<Found>, Error> {
+        if !self.is_loaded.get() {
+            self.wanted.raise();
+            let range = KeyRange::prefix(format!("{SERVICES}{service}/").as_bytes());
+            let (rows, _) = self.cluster.read_here(range).await?;
+            return Ok(found(&services(&rows), service));
+        }
+        Ok(found(&self.services.borrow(), service))
+    }
+
+    /// All instances whose keys begin with `prefix`, by service and board. Those of offline boards are included as
+    /// unhealthy.
+    pub async fn list(&self, prefix: &[u8]) -> Result<Listing, Error> {
+        let mut listing = Listing::new();
+        for (service, instances) in services(&self.cluster.read_here(KeyRange::prefix(prefix)).await?.0) {
+            let instances = instances
+                .into_iter()
+                .map(|(board, instance)| (board.to_string(), Rc::unwrap_or_clone(instance)));
+            listing.insert(service, instances.collect());
+        }
+        if !self.cluster.is_current() {
+            let mut healthy: Vec<_> =
+                listing.values_mut().flat_map(BTreeMap::values_mut).filter(|one| one.healthy).collect();
+            self.probe(healthy.iter().map(|instance| &**instance)).await;
+            for instance in healthy.iter_mut().filter(|instance| !self.has_responded(instance)) {
+                (instance.healthy, instance.error) = (false, "it does not respond to this board".to_owned());
+            }
+        }
+        for (service, board, instance) in self.registered(prefix).await? {
+            listing.entry(service).or_default().entry(board).or_insert(instance);
+        }
+        Ok(listing)
+    }
+
+    /// Returns the instances that members have registered, marked as down. They are shown in place of instances whose
+    /// leased keys have expired.
+    pub async fn registered(&self, prefix: &[u8]) -> Result<Vec<(String, String, Instance)>, Error> {
+        let path = prefix.get(SERVICES.len()..).unwrap_or_default();
+        let service = path.split(|byte| *byte == b'/').next().unwrap_or_default();
+        let rows =
+            self.cluster.read_hidden(KeyRange::prefix(&[REGISTERED.as_bytes(), service].concat())).await?;
+        let boards = self.cluster.named_members();
+        let registered = rows.iter().filter_map(|row| {
+            let (service, id) = str::from_utf8(&row.key).ok()?.strip_prefix(REGISTERED)?.split_once('/')?;
+            // Just after its first start, a member may not have published its name yet.
+            let board =
+                boards.get(&NodeId(u64::from_str_radix(id, 16).ok()?)).filter(|name| !name.is_empty())?;
+            let error = format!("down, because {board} is offline or has stopped publishing it");
+            let instance =
+                Instance { healthy: false, error, ..Instance::parse(&row.value).unwrap_or_default() };
+            key(service, board).starts_with(prefix).then(|| (service.to_owned(), board.clone(), instance))
+        });
+        Ok(registered.collect())
+    }
+
+    /// Filters instances down to those that are healthy and reachable from this board.
+    pub async fn usable(&self, mut all: Vec<Found>) -> Vec<Found> {
+        all.retain(|found| found.instance.healthy && !found.instance.addresses.is_empty());
+        if self.cluster.is_current() {
+            self.tried.borrow_mut().clear();
+            return all;
+        }
+        self.probe(all.iter().map(|found| &*found.instance)).await;
+        all.retain(|found| self.has_responded(&found.instance));
+        all
+    }
+
+    fn has_responded(&self, instance: &Instance) -> bool {
+        instance
+            .place()
+            .is_some_and(|place| self.tried.borrow().get(&place).is_some_and(|(_, responded)| *responded))
+    }
+
+    async fn probe(&self, instances: impl Iterator<Item = &Instance>) {
+        let now = Instant::now();
+        self.tried.borrow_mut().retain(|_, (at, _)| now.duration_since(*at) < TRIED);
+        let untried = |place: &SocketAddr| !self.tried.borrow().contains_key(place);
+        let places = instances.filter_map(|instance| Some((instance.place().filter(untried)?, instance.udp)));
+        let probe = async |(place, udp)| (place, (now, answers(place, udp).await));
+        let results = join_all(places.take(TRIED_MAX).map(&probe)).await;
+        self.tried.borrow_mut().extend(results);
+    }
+}
+
+fn found(services: &Services, service: &str) -> Vec<Found> {
+    let instances = services.get(service).into_iter().flatten();
+    instances.map(|(board, instance)| Found { board: board.clone(), instance: instance.clone() }).collect()
+}
+
+fn services(rows: &[RevRecord]) -> Services {
+    let mut services = Services::new();
+    rows.iter().for_each(|row| change(&mut services, row));
+    services
+}
+
+fn change(services: &mut Services, record: &RevRecord) {
+    let Some((service, board)) = of_key(&record.key) else { return };
+    let instance = Instance::parse(&record.value).filter(|_| !record.tombstone);
+    let instances = services.entry(service.to_owned()).or_default();
+    match instance {
+        Some(instance) => drop(instances.insert(board.into(), Rc::new(instance))),
+        None => drop(instances.remove(board)),
+    }
+    if instances.is_empty() {
+        services.remove(service);
+    }
+}
+
+/// Probes an address by TCP. For a UDP service, a refused connection counts as success: it shows that the machine is
+/// up, which is all that can be checked.
+async fn answers(place: SocketAddr, udp: bool) -> bool {
+    let connected = within(ANSWER, Async::<TcpStream>::connect(place)).await;
+    connected.is_some_and(|result| {
+        result.err().is_none_or(|error| udp && error.kind() == io::ErrorKind::ConnectionRefused)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+    use solder_base::types::{KeyRev, LeaseId, Revision};
+
+    fn row(key: &str, value: &str) -> RevRecord {
+        RevRecord {
+            rev: KeyRev::end_of(Revision(1)),
+            key: key.as_bytes().into(),
+            value: value.as_bytes().into(),
+            create: Revision(1),
+            version: 1,
+            lease: LeaseId::NONE,
+            tombstone: value.is_empty(),
+        }
+    }
+
+    #[test]
+    fn a_copy_of_the_keys() {
+        let mut all = services(&[
+            row("services/web/kitchen", "10.0.0.7:80"),
+            row("services/web/hall", "10.0.0.8:80"),
+            row("services/web/note", "for people"),
+            row("services/readme", "10.0.0.8:80"),
+        ]);
+        let boards = |all: &Services| {
+            found(all, "web").iter().map(|found| found.board.to_string()).collect::<Vec<_>>()
+        };
+        assert_eq!(boards(&all), ["hall", "kitchen"]);
+        change(&mut all, &row("services/web/hall", ""));
+        assert_eq!(boards(&all), ["kitchen"]);
+        change(&mut all, &row("services/web/kitchen", ""));
+        assert!(all.is_empty(), "a service without instances is none");
+    }
+
+    #[test]
+    fn what_answers() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let place = listener.local_addr().expect("bound");
+        assert!(smol::block_on(answers(place, false)));
+        // No test listens at this address.
+        let closed = SocketAddr::from(([127, 0, 0, 7], place.port()));
+        assert_eq!([false, true].map(|udp| smol::block_on(answers(closed, udp))), [false, true]);
+    }
+}

@@ -1,0 +1,229 @@
+//! Runs the health check of a service. A failed check returns a message that says why the service is unhealthy.
+
+use std::{
+    fmt,
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream},
+    sync::Arc,
+    time::Duration,
+};
+
+use async_io::Async;
+use solder_base::{
+    dbus::{self, Body, Bus, Method},
+    signal::within,
+    system::is_own_address,
+    tls::Trust,
+};
+use solder_client::client::{Endpoint, Security, ask_status};
+
+use super::settings::{Check, Service};
+use crate::programs::Place;
+
+const SYSTEMD: &str = "org.freedesktop.systemd1";
+const NO_SUCH_UNIT: &str = "org.freedesktop.systemd1.NoSuchUnit";
+
+/// Runs one check. `own` is the address at which other machines reach this board, and `place` says where check programs
+/// run. Heartbeats are handled by the agent, so they always pass here.
+pub(super) async fn check(
+    name: String,
+    service: Service,
+    own: Option<IpAddr>,
+    place: Place,
+) -> Result<(), String> {
+    let limit = service.timeout;
+    match &service.check {
+        Check::Off | Check::Heartbeat => Ok(()),
+        Check::Port => {
+            let place = service.instance.place();
+            match place.filter(|place| !may_reach(&service, *place)) {
+                Some(place) => Err(elsewhere(&place)),
+                None => port(place.map(|place| place.ip()).or(own), service.instance.port, limit).await,
+            }
+        }
+        Check::Tcp(endpoint) => {
+            let places = places(endpoint, &service).await?;
+            connect(&places, limit).await.map_err(|error| format!("{endpoint}: {error}"))
+        }
+        Check::Http(endpoint, path) => {
+            let endpoint = endpoint.clone().at(places(endpoint, &service).await?);
+            page(endpoint, path, limit).await
+        }
+        Check::Unit(unit) => {
+            let state = in_time(limit, unit_state(unit)).await?;
+            match &*state {
+                "active" | "reloading" => Ok(()),
+                state => Err(format!("{unit} is {state}: see `systemctl status {unit}`")),
+            }
+        }
+        Check::Program(program) => {
+            place.run(format!("service/{name}"), program.clone(), None).await.map(drop)
+        }
+    }
+}
+
+/// Runs `check`, and fails if it takes longer than `limit`.
+async fn in_time<T>(limit: Duration, check: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    within(limit, check).await.unwrap_or_else(|| Err(format!("no answer in {limit:?}")))
+}
+
+/// Tries the addresses in order until one accepts a TCP connection.
+pub(super) async fn connect(places: &[SocketAddr], limit: Duration) -> Result<(), String> {
+    let connected = async {
+        let mut last = "the name has no address".to_owned();
+        for place in places {
+            match Async::<TcpStream>::connect(*place).await {
+                Ok(_) => return Ok(()),
+                Err(error) => last = error.kind().to_string(),
+            }
+        }
+        Err(last)
+    };
+    in_time(limit, connected).await
+}
+
+/// Connects to the port at the address that other machines would use, to catch services that only listen on localhost.
+async fn port(own: Option<IpAddr>, port: u16, limit: Duration) -> Result<(), String> {
+    let home = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let place = own.map_or(home, |own| SocketAddr::new(own, port));
+    let Err(error) = connect(&[place], limit).await else { return Ok(()) };
+    if place != home && connect(&[home], limit).await.is_ok() {
+        Err(format!("it serves 127.0.0.1 only, not {place}: let it listen on all addresses"))
+    } else {
+        Err(format!("{place}: {error}"))
+    }
+}
+
+/// Returns whether the service's check may connect to `place`. A service added by a request may only check this board's
+/// own addresses, so that clients cannot use checks to scan the network.
+fn may_reach(service: &Service, place: SocketAddr) -> bool {
+    service.is_trusted || is_own_address(place.ip())
+}
+
+fn elsewhere(place: &dyn fmt::Display) -> String {
+    format!(
+        "{place} is not on this board, and only the board's settings file can name a check of another machine: \
+         describe the service there, or give it the check 'off'"
+    )
+}
+
+async fn places(endpoint: &Endpoint, service: &Service) -> Result<Vec<SocketAddr>, String> {
+    let mut places = endpoint.resolve().await.map_err(|error| format!("{endpoint}: {error}"))?;
+    places.retain(|place| may_reach(service, *place));
+    if places.is_empty() { Err(elsewhere(endpoint)) } else { Ok(places) }
+}
+
+/// Runs an HTTP check. TLS certificates are not verified, because the target is either on this board or named in its
+/// config file.
+async fn page(mut endpoint: Endpoint, path: &str, limit: Duration) -> Result<(), String> {
+    if endpoint.is_tls() {
+        endpoint = endpoint.secured(&Arc::new(Security::new(&Trust::Any, None, None)?));
+    }
+    match ask_status(&endpoint, path, limit).await {
+        Ok(200..400) => Ok(()),
+        Ok(status) => Err(format!("{endpoint}{path} answers with status {status}")),
+        Err(error) => Err(format!("{endpoint}{path}: {error}")),
+    }
+}
+
+/// Asks systemd for the unit's state, such as `active`, `inactive` or `failed`.
+async fn unit_state(unit: &str) -> Result<String, String> {
+    let state = async {
+        let mut bus = Bus::open().await?;
+        let of_manager = Method {
+            service: SYSTEMD,
+            path: "/org/freedesktop/systemd1",
+            interface: "org.freedesktop.systemd1.Manager",
+            name: "GetUnit",
+        };
+        let path = match bus.call(of_manager, Body::default().text(unit)).await {
+            Err(dbus::Error::Refused { name, .. }) if name == NO_SUCH_UNIT => {
+                return Ok("not started".to_owned());
+            }
+            answer => answer?.body().text()?,
+        };
+        let get = Method::get_property(SYSTEMD, &path);
+        let property = Body::default().text("org.freedesktop.systemd1.Unit").text("ActiveState");
+        Ok::<_, dbus::Error>(bus.call(get, property).await?.body().any_text()?)
+    };
+    state.await.map_err(|error| match error {
+        dbus::Error::Lost(error) => format!("systemd cannot be asked about {unit}: {error}"),
+        dbus::Error::Refused { text, .. } => format!("systemd says nothing about {unit}: {text}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        collections::BTreeMap,
+        io::{Read as _, Write as _},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    fn checked(pairs: &[(&str, &str)], is_trusted: bool) -> Result<(), String> {
+        let pairs: BTreeMap<String, String> =
+            pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let service = Service::read(&pairs, is_trusted).expect("right");
+        smol::block_on(check("web".to_owned(), service, Some(Ipv4Addr::LOCALHOST.into()), Place::default()))
+    }
+
+    /// Answers one request with this status.
+    fn server(status: &'static str) -> (String, std::thread::JoinHandle<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let port = listener.local_addr().expect("bound").port().to_string();
+        let serving = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().expect("a connection");
+            let mut request = [0; 1000];
+            let length = stream.read(&mut request).expect("a request");
+            let answer =
+                format!("HTTP/1.1 {status}\r\nLocation: http://192.0.2.1/\r\nContent-Length: 5\r\n\r\nhello");
+            stream.write_all(answer.as_bytes()).expect("it reads");
+            String::from_utf8_lossy(&request[..length]).into_owned()
+        });
+        (port, serving)
+    }
+
+    #[test]
+    fn pages() {
+        for (status, is_good) in [("200 OK", true), ("302 Found", true), ("503 Busy", false)] {
+            let (port, serving) = server(status);
+            let result = checked(&[("port", &port), ("check", "/health")], false);
+            assert_eq!(result.is_ok(), is_good, "{status}: {result:?}");
+            assert!(result.is_ok_and(|()| true) || status.starts_with("503"));
+            assert!(
+                serving.join().expect("one request").starts_with("GET /health HTTP/1.1\r\nHost: localhost:")
+            );
+        }
+    }
+
+    #[test]
+    fn ports() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let port = listener.local_addr().expect("bound").port().to_string();
+        assert_eq!(checked(&[("port", &port)], false), Ok(()));
+        assert_eq!(checked(&[("check", &format!("127.0.0.1:{port}"))], false), Ok(()));
+        // A port that was closed could be another test's now. No test listens at this address.
+        let closed = format!("127.0.0.7:{port}");
+        assert_eq!(checked(&[("check", &closed)], false), Err(format!("{closed}: connection refused")));
+    }
+
+    /// 192.0.2.1 is reserved for documentation, so no board has it. The test sends nothing to it.
+    #[test]
+    fn a_request_cannot_make_this_board_look_elsewhere() {
+        for description in [
+            &[("check", "http://192.0.2.1/")][..],
+            &[("check", "192.0.2.1:80")],
+            &[("address", "192.0.2.1"), ("port", "80")],
+        ] {
+            let error = checked(description, false).expect_err("another machine");
+            assert!(error.contains("is not on this board"), "{error}");
+        }
+    }
+
+    #[test]
+    fn programs() {
+        assert_eq!(checked(&[("check-command", "/bin/true")], true), Ok(()));
+        assert!(checked(&[("check-command", "/bin/false")], true).is_err());
+    }
+}

@@ -1,0 +1,417 @@
+//! Parses the definition of a service from the key-value pairs in the config file or in a request.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
+
+use solder_base::input;
+use solder_client::client::Endpoint;
+
+use super::{
+    instance::{Instance, USUAL_WEIGHT},
+    names::plain_name,
+};
+use crate::programs::Program;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(5);
+const FAILURES: u32 = 2;
+
+/// More frequent checks would use too much of a small board's CPU time.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const TIMEOUT_MIN: Duration = Duration::from_millis(1);
+
+/// The maximum length of one `meta` pair. Longer data belongs in its own key.
+const META_BYTES_MAX: usize = 200;
+
+const CHECKS: &str =
+    "write for example http://localhost:8080/health, /health, tcp, unit:nginx.service, heartbeat or off";
+
+const NO_PORT: &str = "the service has no port: give it one";
+
+/// All keys that a service can have.
+pub const KEYS: [&str; 12] = [
+    "port",
+    "udp",
+    "address",
+    "tags",
+    "weight",
+    "meta",
+    "check",
+    "check-command",
+    "interval",
+    "timeout",
+    "failures",
+    "temporary",
+];
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    pub services: BTreeMap<String, Service>,
+    /// The socket of the unit that runs programs. `None`: they are children of this process.
+    pub command_socket: Option<PathBuf>,
+    /// The addresses on which the DNS server listens.
+    pub dns: Vec<SocketAddr>,
+    /// `dns` is the default address. If another program already listens there, this board serves no DNS.
+    pub dns_is_optional: bool,
+    /// Healthy services are published as `web.local`.
+    pub announces: bool,
+}
+
+/// A service of this board.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Service {
+    /// The instance to publish while the service is healthy. If it has no address, this board's addresses are used.
+    pub instance: Instance,
+    pub check: Check,
+    pub interval: Duration,
+    pub timeout: Duration,
+    /// The number of consecutive failed checks after which the service is unhealthy.
+    pub failures: u32,
+    /// The service is not saved, so it is gone after a restart.
+    pub is_temporary: bool,
+    /// The service is defined in the board's config file, so its check may connect to any address.
+    pub is_trusted: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Check {
+    /// No check: the service always counts as healthy.
+    Off,
+    /// The service's own port must accept TCP connections.
+    Port,
+    Tcp(Endpoint),
+    Http(Endpoint, String),
+    /// This systemd unit must be active.
+    Unit(String),
+    Program(Program),
+    /// The service must send a heartbeat at least once per interval.
+    Heartbeat,
+}
+
+/// An error in a service definition.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{key}{}{what}", if key.is_empty() { "" } else { ": " })]
+pub struct Wrong {
+    /// The invalid key. Empty if the error is not about a single key.
+    pub key: String,
+    /// The message for the user.
+    pub what: String,
+}
+
+impl Service {
+    /// Parses a service definition. `is_trusted` means that it comes from the board's config file, which is the only
+    /// place that may name a check program.
+    pub fn read(pairs: &BTreeMap<String, String>, is_trusted: bool) -> Result<Service, Wrong> {
+        let pairs = Pairs(pairs);
+        if let Some(unknown) = pairs.0.keys().find(|key| !KEYS.contains(&key.as_str())) {
+            let what = format!("there is no such key: there are {}", KEYS.join(", "));
+            return Err(Wrong { key: unknown.clone(), what });
+        }
+        let interval = pairs.get("interval", |text| time(text, INTERVAL_MIN))?.unwrap_or(INTERVAL);
+        let timeout = pairs.get("timeout", |text| time(text, TIMEOUT_MIN))?.unwrap_or(TIMEOUT);
+        let udp = pairs.get("udp", switch)?.unwrap_or_default();
+        let port = pairs.get("port", port)?.unwrap_or_default();
+        let program = pairs.get("check-command", |text| {
+            if is_trusted {
+                Program::parse(text, timeout)
+            } else {
+                Err("only the settings of the board can name a program: see [service.NAME] there".to_owned())
+            }
+        })?;
+        let check = pairs.get("check", |text| Check::parse(text, port))?;
+        let check = match (check, program) {
+            (Some(_), Some(_)) => {
+                let what = "it has both a `check` and a `check-command`".to_owned();
+                return Err(Wrong { key: String::new(), what });
+            }
+            (None, Some(program)) => Check::Program(program),
+            (Some(check), None) => check,
+            (None, None) if udp || port == 0 => Check::Off,
+            (None, None) => Check::Port,
+        };
+        let whole = |text: &str| Ok(input::whole(text, 0..=65_535)? as u16);
+        let instance = Instance {
+            addresses: pairs.get("address", address)?.into_iter().collect(),
+            tags: pairs.get("tags", |text| input::items(text).map(plain_name).collect())?.unwrap_or_default(),
+            weight: pairs.get("weight", whole)?.unwrap_or(USUAL_WEIGHT),
+            meta: pairs.get("meta", meta)?.unwrap_or_default(),
+            port,
+            udp,
+            web: matches!(check, Check::Http(..)) && !udp,
+            ..Instance::default()
+        };
+        Ok(Service {
+            instance,
+            check,
+            interval,
+            timeout,
+            failures: pairs
+                .get("failures", |text| Ok(input::whole(text, 1..=1000)? as u32))?
+                .unwrap_or(FAILURES),
+            is_temporary: pairs.get("temporary", switch)?.unwrap_or_default(),
+            is_trusted,
+        })
+    }
+}
+
+struct Pairs<'a>(&'a BTreeMap<String, String>);
+
+impl Pairs<'_> {
+    fn get<T>(&self, key: &str, read: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, Wrong> {
+        let value = self.0.get(key).map(|text| read(text)).transpose();
+        value.map_err(|what| Wrong { key: key.to_owned(), what })
+    }
+}
+
+impl Check {
+    /// Parses the value of `check`. `port` is the service's own port, or 0 if it has none.
+    fn parse(text: &str, port: u16) -> Result<Check, String> {
+        let text = input::bare(text);
+        let lower = text.to_ascii_lowercase();
+        match lower.as_str() {
+            "off" | "none" | "no" | "false" => return Ok(Check::Off),
+            "heartbeat" => return Ok(Check::Heartbeat),
+            "tcp" | "port" if port > 0 => return Ok(Check::Port),
+            "tcp" | "port" | "http" | "https" if port == 0 => {
+                return Err(NO_PORT.to_owned());
+            }
+            "http" | "https" => return Check::page(&format!("{lower}://localhost:{port}/"), port),
+            _ => {}
+        }
+        if text.starts_with('/') && port == 0 {
+            return Err(format!(
+                "{text:?} means a page, but {NO_PORT}. A program to run is a `check-command` in the settings file"
+            ));
+        }
+        if text.starts_with('/') {
+            return Check::page(&format!("http://localhost:{port}{text}"), port);
+        }
+        if lower.starts_with("unit:") || lower.ends_with(".service") {
+            let unit = if lower.starts_with("unit:") { &text["unit:".len()..] } else { text };
+            return unit_name(unit).map(Check::Unit);
+        }
+        let wrong = || format!("{text:?} is no check: {CHECKS}");
+        if let Some(place) = lower.strip_prefix("tcp:") {
+            return tcp(place.trim_start_matches('/')).ok_or_else(wrong);
+        }
+        if lower.starts_with("http://") || lower.starts_with("https://") {
+            return Check::page(text, port);
+        }
+        match text.split_once('/') {
+            _ if text.contains("://") => Err(wrong()),
+            // A URL without its scheme.
+            Some((place, _)) if place.contains([':', '.']) || place.eq_ignore_ascii_case("localhost") => {
+                Check::page(&format!("http://{text}"), port)
+            }
+            Some(_) => Err(wrong()),
+            None => tcp(text).ok_or_else(wrong),
+        }
+    }
+
+    /// Parses the URL of an HTTP check. A URL without a port uses its scheme's default port.
+    fn page(url: &str, own_port: u16) -> Result<Check, String> {
+        let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+        let end = rest.find(['/', '?']).unwrap_or(rest.len());
+        let (authority, path) = rest.split_at(end);
+        if path.chars().any(|c| c.is_control() || c.is_whitespace() || !c.is_ascii()) {
+            return Err(format!("{path:?} is no path of a URL: write blanks and other letters as in %20"));
+        }
+        let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
+        let default_port = if scheme.eq_ignore_ascii_case("https") { ":443" } else { ":80" };
+        let port = if has_port { "" } else { default_port };
+        let endpoint: Endpoint = format!("{scheme}://{authority}{port}").parse()?;
+        if own_port == 0 && authority.ends_with(":0") {
+            return Err(NO_PORT.to_owned());
+        }
+        let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
+        Ok(Check::Http(endpoint, path))
+    }
+}
+
+/// Parses a port, written as `8080` or `:8080`.
+fn port(text: &str) -> Result<u16, String> {
+    let text = input::bare(text);
+    Ok(input::whole(text.strip_prefix(':').unwrap_or(text), 1..=65_535)? as u16)
+}
+
+/// Parses the target of a TCP check, such as `localhost:5432`. A bare port means this board. The port is required,
+/// because `Endpoint` would otherwise default to Solder's own port.
+fn tcp(place: &str) -> Option<Check> {
+    let place = port(place).map_or(place.to_owned(), |port| format!("localhost:{port}"));
+    let (_, port) = place.rsplit_once(':')?;
+    self::port(port).ok().and(place.parse().ok()).map(Check::Tcp)
+}
+
+fn unit_name(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
+    match text.is_empty() || !text.chars().all(is_plain) {
+        true => Err(format!("{text:?} is no unit of systemd: write for example unit:nginx.service")),
+        false if text.contains('.') => Ok(text.to_owned()),
+        false => Ok(format!("{text}.service")),
+    }
+}
+
+fn switch(text: &str) -> Result<bool, String> {
+    input::switch(text).ok_or_else(|| format!("{text:?} is neither true nor false"))
+}
+
+fn time(text: &str, least: Duration) -> Result<Duration, String> {
+    let time = input::duration(text, input::SECOND)?;
+    if time < least {
+        Err(format!("{text:?} is too short, the least is {}", input::write_duration(least)))
+    } else {
+        Ok(time)
+    }
+}
+
+fn address(text: &str) -> Result<IpAddr, String> {
+    let text = input::bare(text);
+    let address: IpAddr =
+        text.parse().map_err(|_| format!("{text:?} is no IP address such as 192.168.1.20"))?;
+    if address.is_loopback() || address.is_unspecified() {
+        Err(format!("other machines cannot reach {address}: leave it out, and this board's own is used"))
+    } else {
+        Ok(address)
+    }
+}
+
+/// Parses the value of `meta`, such as `path=/shop, version="2", owner="Ann, Bob"`.
+fn meta(text: &str) -> Result<BTreeMap<String, String>, String> {
+    let pair = |pair: &str| {
+        let (key, value) = pair
+            .split_once('=')
+            .ok_or_else(|| format!("{pair:?} is no pair: write for example path=/shop"))?;
+        if pair.len() > META_BYTES_MAX {
+            Err(format!("{key:?} is too long: at most {META_BYTES_MAX} bytes"))
+        } else {
+            Ok((input::bare(key).to_owned(), input::bare(value).to_owned()))
+        }
+    };
+    let text = input::bare(text);
+    let mut quote = None;
+    let mut before = ' ';
+    let pairs = text.split(|char| {
+        match quote {
+            // Not the apostrophe in `Ann's`.
+            None if before == '=' && ['"', '\''].contains(&char) => quote = Some(char),
+            Some(open) if open == char => quote = None,
+            _ => {}
+        }
+        before = char;
+        char == ',' && quote.is_none()
+    });
+    pairs.map(str::trim).filter(|pair| !pair.is_empty()).map(pair).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs(text: &str) -> BTreeMap<String, String> {
+        let pairs = text.split(';').filter(|pair| !pair.is_empty());
+        pairs
+            .map(|pair| pair.split_once('=').expect("KEY=VALUE"))
+            .map(|(a, b)| (a.into(), b.into()))
+            .collect()
+    }
+
+    fn read(text: &str) -> Result<Service, String> {
+        Service::read(&pairs(text), true).map_err(|wrong| format!("{}: {}", wrong.key, wrong.what))
+    }
+
+    #[test]
+    fn a_whole_description() {
+        let text = "port=:8080;tags=V2, blue;weight=3;meta=path=/shop,x=1;interval=30;timeout=2s;failures=3;address=10.0.0.7";
+        let service = read(text).expect("right");
+        let instance = &service.instance;
+        assert_eq!((instance.port, instance.tags.join("+"), instance.weight), (8080, "v2+blue".into(), 3));
+        assert_eq!(instance.meta["path"], "/shop");
+        let quoted = meta("path=\"/shop\", text='a, b', owner=Ann's, x=\"\"").expect("pairs");
+        let quoted: Vec<String> = quoted.iter().map(|(key, value)| format!("{key}:{value}")).collect();
+        assert_eq!(quoted, ["owner:Ann's", "path:/shop", "text:a, b", "x:"]);
+        assert_eq!((service.interval.as_secs(), service.timeout.as_secs(), service.failures), (30, 2, 3));
+        let address = "10.0.0.7".parse().expect("an address");
+        assert_eq!((&service.check, &instance.addresses), (&Check::Port, &vec![address]));
+        assert_eq!(read("").expect("nothing is needed").check, Check::Off);
+        assert_eq!(read("port=53;udp=yes").expect("right").check, Check::Off);
+    }
+
+    #[test]
+    fn checks() {
+        let check = |text: &str| match read(&format!("port=8080;check={text}")).map(|service| service.check) {
+            Ok(Check::Http(endpoint, path)) => format!("{endpoint} {path}"),
+            Ok(Check::Tcp(endpoint)) => format!("tcp {endpoint}"),
+            other => format!("{other:?}"),
+        };
+        for (text, expected) in [
+            ("http://localhost:8080/health", "http://localhost:8080 /health"),
+            ("http://localhost/health?x=1", "http://localhost:80 /health?x=1"),
+            ("HTTPS://[::1]", "HTTPS://[::1]:443 /"),
+            ("/health", "http://localhost:8080 /health"),
+            ("http", "http://localhost:8080 /"),
+            ("tcp", "Ok(Port)"),
+            ("tcp://localhost:99", "tcp localhost:99"),
+            ("localhost:99", "tcp localhost:99"),
+            ("Heartbeat", "Ok(Heartbeat)"),
+            ("off", "Ok(Off)"),
+            ("unit:nginx", "Ok(Unit(\"nginx.service\"))"),
+            ("UNIT:Nginx", "Ok(Unit(\"Nginx.service\"))"),
+            (":99", "tcp localhost:99"),
+            ("99", "tcp localhost:99"),
+            ("tcp:99", "tcp localhost:99"),
+            ("TCP:localhost:99", "tcp localhost:99"),
+            ("localhost:99/health", "http://localhost:99 /health"),
+            ("localhost/health", "http://localhost:80 /health"),
+            ("getty@tty1.service", "Ok(Unit(\"getty@tty1.service\"))"),
+        ] {
+            assert_eq!(check(text), expected, "{text}");
+        }
+        for text in [
+            "",
+            "perhaps",
+            "unit:",
+            "unit:a b",
+            "ftp://x",
+            "http://a b/",
+            "http://localhost/ü",
+            "health/x",
+            "tcp:",
+            "tcp://localhost",
+            "localhost",
+            "[::1]",
+            "99999",
+            "localhost:99/a b",
+        ] {
+            assert!(check(text).starts_with("Err(\"check: "), "{text}: {}", check(text));
+        }
+        assert!(read("check=/health").is_err_and(|error| error.contains("no port")));
+    }
+
+    #[test]
+    fn what_is_wrong() {
+        for (text, expected) in [
+            ("prot=80", "prot: there is no such key: there are port, udp"),
+            ("port=0", "port: 0 is too small"),
+            ("address=127.0.0.1", "address: other machines cannot reach"),
+            ("tags=a b", "tags: \"a b\" cannot be a name"),
+            ("meta=x", "meta: \"x\" is no pair"),
+            ("check-command=x", "check-command: \"x\" has no folder"),
+            ("check-command=/bin/x;check=off", ": it has both"),
+            ("interval=0", "interval: \"0\" is too short, the least is 1s"),
+            ("interval=1ms", "interval: \"1ms\" is too short, the least is 1s"),
+            ("timeout=0", "timeout: \"0\" is too short"),
+            ("check=/usr/local/bin/check", "check: \"/usr/local/bin/check\" means a page, but"),
+        ] {
+            let error = read(text).expect_err(text);
+            assert!(error.starts_with(expected), "{error}");
+        }
+        let by_request =
+            Service::read(&pairs("check-command=/bin/x"), false).expect_err("no program by request");
+        assert!(by_request.what.contains("only the settings of the board"), "{by_request:?}");
+    }
+}

@@ -1,0 +1,165 @@
+//! The secret of an access token, and the formats in which clients send it.
+
+use base64::{
+    Engine,
+    alphabet::STANDARD,
+    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
+};
+use ring::digest::{SHA256, digest};
+use solder_base::types::{from_hex, hex};
+
+pub const SECRET_BYTES: usize = 16;
+
+/// The secret of an access token. It is random, so even a fast hash reveals nothing about it.
+///
+/// It displays as 32 hexadecimal digits.
+#[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
+#[display("{}", hex(_0))]
+#[debug("Secret")]
+pub struct Secret(pub [u8; SECRET_BYTES]);
+
+impl Secret {
+    /// Returns the SHA-256 of the secret. Only this hash is stored.
+    pub fn hash(&self) -> [u8; 32] {
+        let mut hash = [0; 32];
+        hash.copy_from_slice(digest(&SHA256, &self.0).as_ref());
+        hash
+    }
+}
+
+/// The prefix of a credential's name if the secret belongs to a browser that uses the named access token.
+pub const BROWSER: &str = "~browser.";
+
+/// The name and the secret of an access token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Credential {
+    pub name: String,
+    pub secret: Secret,
+}
+
+/// Browsers and scripts may leave out the padding.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+/// Returns whether the header uses HTTP Basic authentication, as `curl -u` and browsers do.
+pub fn is_basic(header: &[u8]) -> bool {
+    header.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"basic "))
+}
+
+/// Decodes the name and the password from a Basic authentication header.
+pub fn basic(header: &[u8]) -> Option<(String, String)> {
+    let encoded = header.get(6..).filter(|_| is_basic(header))?;
+    let pair = String::from_utf8(BASE64.decode(encoded.trim_ascii()).ok()?).ok()?;
+    let (name, password) = pair.split_once(':')?;
+    Some((name.to_owned(), password.to_owned()))
+}
+
+/// The token of a header, with or without `Bearer` before it.
+pub fn token(header: &[u8]) -> Option<&str> {
+    let text = str::from_utf8(header).ok()?.trim();
+    match text.split_once(' ') {
+        None => Some(text),
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Some(token.trim()),
+        Some(_) => None,
+    }
+}
+
+impl Credential {
+    /// Parses an `Authorization` header. Returns `None` if it does not have the format of an access token.
+    ///
+    /// ```text
+    ///   Basic bGFwdG9wOjAxMjM..        curl -u laptop:0123.., browsers
+    ///   Bearer laptop.0123..           the token, as most programs send it
+    ///   laptop.0123..                  the token, as etcd's clients send it
+    /// ```
+    pub fn read(header: &[u8]) -> Option<Credential> {
+        let text = str::from_utf8(header).ok()?.trim();
+        let (name, secret) = match basic(text.as_bytes()) {
+            Some(pair) => pair,
+            None => {
+                let (name, secret) = token(text.as_bytes())?.rsplit_once('.')?;
+                (name.to_owned(), secret.to_owned())
+            }
+        };
+        Credential::of(name, &secret)
+    }
+
+    /// Returns `None` if `secret` does not have the format of an access token's secret.
+    pub fn of(name: String, secret: &str) -> Option<Credential> {
+        Some(Credential { name, secret: Secret(from_hex(&secret.trim().to_ascii_lowercase())?) })
+    }
+
+    /// Returns the name of the access token that the secret belongs to.
+    pub fn access(&self) -> &str {
+        self.name.strip_prefix(BROWSER).unwrap_or(&self.name)
+    }
+
+    /// Returns whether this is the credential of another board.
+    pub fn is_board(&self) -> bool {
+        let id = self.name.strip_prefix('~').unwrap_or_default();
+        !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+
+    /// Returns the value for the browser's cookie, or `None` if this is not a browser's credential.
+    pub fn of_cookie(&self) -> Option<String> {
+        Some(format!("{}.{}", self.name.strip_prefix(BROWSER)?, self.secret))
+    }
+
+    /// The form for `Authorization: Bearer` and for etcd's clients.
+    pub fn token(&self) -> String {
+        format!("{}.{}", self.name, self.secret)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forms_of_a_credential() {
+        let secret = "0f".repeat(16);
+        let good = Some(Credential { name: "my.laptop".into(), secret: Secret([15; 16]) });
+        let basic = |text: String| format!("Basic {}", BASE64.encode(text));
+        for header in [
+            basic(format!("my.laptop:{secret}")),
+            basic(format!("my.laptop:{secret}")).replace('=', ""),
+            basic(format!("my.laptop:{}", secret.to_uppercase())).replace("Basic", "basic"),
+            format!("Bearer my.laptop.{secret}"),
+            format!("my.laptop.{secret}"),
+        ] {
+            assert_eq!(Credential::read(header.as_bytes()), good, "{header}");
+        }
+        assert_eq!(good.map(|good| good.token()), Some(format!("my.laptop.{secret}")));
+        let short = &secret[1..];
+        for header in [
+            String::new(),
+            secret.clone(),
+            basic("my.laptop".into()),
+            basic(format!("my.laptop:{short}")),
+            format!("Bearer my.laptop.{short}x"),
+            format!("Digest my.laptop.{secret}"),
+            "Basic %%%".into(),
+        ] {
+            assert_eq!(Credential::read(header.as_bytes()), None, "{header}");
+        }
+        assert_eq!(Credential::read(b"\xff\xfe"), None);
+    }
+
+    #[test]
+    fn passwords_and_tokens_of_users() {
+        let header = format!("basic  {}", BASE64.encode("al:a:b "));
+        assert_eq!(basic(header.as_bytes()), Some(("al".into(), "a:b ".into())));
+        assert_eq!(basic(b"Basic %"), None);
+        assert_eq!(basic(b"abc.1"), None);
+        assert_eq!(token(b" abc.1 "), Some("abc.1"));
+        assert_eq!(token(b"bearer abc.1"), Some("abc.1"));
+        assert_eq!(token(b"Digest abc.1"), None);
+    }
+
+    #[test]
+    fn a_secret_is_never_in_the_log() {
+        assert_eq!(format!("{:?}", Secret([7; 16])), "Secret");
+    }
+}

@@ -1,0 +1,49 @@
+//! Hashes and verifies users' passwords. Like etcd, Solder uses bcrypt, which makes guessing a password from its hash
+//! slow. Each call takes tens to hundreds of milliseconds, and longer on a small board.
+
+use bcrypt::{BcryptError, non_truncating_hash, non_truncating_verify};
+use solder_base::types::PasswordHash;
+
+/// The range of bcrypt's cost parameter. Each step doubles the time.
+pub const COST_MIN: u32 = 4;
+pub const COST_MAX: u32 = 31;
+
+/// Hashes a password. Rejects one that is so long that bcrypt would truncate it. The error is one line for the user.
+pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, String> {
+    non_truncating_hash(password, cost).map(PasswordHash).map_err(|error| match error {
+        BcryptError::Truncation(_) => {
+            "bcrypt: password length exceeds 71 bytes: choose a shorter one".to_owned()
+        }
+        error => format!("the password cannot be hashed: {error}"),
+    })
+}
+
+/// Verifies a password. `hash` is `None` if the user does not exist. That case takes equally long, so that the timing
+/// does not reveal which users exist.
+pub fn verify(password: &str, hash: Option<&PasswordHash>, cost: u32) -> bool {
+    match hash {
+        Some(PasswordHash(hash)) => non_truncating_verify(password, hash).unwrap_or(false),
+        None => {
+            let _ = non_truncating_hash(password, cost);
+            false
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_and_its_hash() {
+        let made = hash("päss", COST_MIN).expect("short enough");
+        assert!(verify("päss", Some(&made), COST_MIN));
+        assert!(!verify("pass", Some(&made), COST_MIN) && !verify("", Some(&made), COST_MIN));
+        assert!(!verify("päss", None, COST_MIN));
+        assert_ne!(hash("päss", COST_MIN), Ok(made), "each has a salt of its own");
+        // The length limit of etcd 3.5.30.
+        assert!(hash(&"x".repeat(71), COST_MIN).is_ok());
+        assert!(hash(&"x".repeat(72), COST_MIN).expect_err("too long").contains("71 bytes"));
+        assert!(!verify("x", Some(&PasswordHash("no hash".into())), COST_MIN));
+    }
+}

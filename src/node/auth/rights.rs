@@ -1,0 +1,137 @@
+//! The rights of an access token, and the check of a request's needs against them.
+
+use solder_base::types::{Bytes, KeyRange, RangeEnd};
+
+/// A mirror stores its position in the key `MIRRORS` + its prefix. An access token for the prefix has the same rights
+/// on that key.
+pub const MIRRORS: &str = "solder/mirror/";
+
+/// A permission that a request needs. A request is allowed only if all its needs are met.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Any valid credential is enough.
+    Known,
+    Read(KeyRange),
+    Write(KeyRange),
+    Delete(KeyRange),
+    /// To change something that is not a key, such as a lease.
+    Change,
+    /// To change members, settings, access tokens or a board itself.
+    Manage,
+    /// To read the whole store, including password hashes and data that is hidden from clients.
+    Everything,
+}
+
+/// What an access token may do.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rights {
+    pub read_only: bool,
+    /// Limits the token to keys with this prefix. An empty prefix allows all keys.
+    pub prefix: Bytes,
+}
+
+/// An access token as the cluster stores it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Access {
+    /// SHA-256 of the secret.
+    pub hash: [u8; 32],
+    pub rights: Rights,
+}
+
+impl Rights {
+    /// Returns whether the rights are unrestricted.
+    pub fn are_full(&self) -> bool {
+        *self == Rights::default()
+    }
+
+    /// Returns whether the rights allow writes, but only under a prefix.
+    pub fn is_limited_writer(&self) -> bool {
+        !self.read_only && !self.prefix.is_empty()
+    }
+
+    pub fn allows(&self, need: &Need) -> bool {
+        match need {
+            Need::Known => true,
+            Need::Read(range) => self.covers(range),
+            Need::Write(range) | Need::Delete(range) => !self.read_only && self.covers(range),
+            Need::Change => !self.read_only,
+            Need::Manage | Need::Everything => self.are_full(),
+        }
+    }
+
+    fn covers(&self, range: &KeyRange) -> bool {
+        self.prefix.is_empty()
+            || is_below(range, &self.prefix)
+            || is_below(range, &[MIRRORS.as_bytes(), &self.prefix].concat())
+    }
+}
+
+/// Returns whether every possible key in `range` starts with `prefix`, including keys that do not exist yet.
+fn is_below(range: &KeyRange, prefix: &[u8]) -> bool {
+    let all = KeyRange::prefix(prefix);
+    let ends_within = match (range.end(), all.end()) {
+        (RangeEnd::Single, _) | (_, RangeEnd::Open) => true,
+        (RangeEnd::Open, _) => false,
+        (RangeEnd::Before(end), RangeEnd::Before(last)) => end <= last,
+        (RangeEnd::Before(_), RangeEnd::Single) => false,
+    };
+    range.key.starts_with(prefix) && ends_within
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn range(key: &str, end: &str) -> KeyRange {
+        KeyRange::new(key.as_bytes(), end.as_bytes())
+    }
+
+    #[test]
+    fn a_prefix_covers_what_begins_with_it() {
+        let rights = Rights { prefix: b"hall/".into(), ..Rights::default() };
+        for (key, end) in
+            [("hall/", ""), ("hall/lamp", ""), ("hall/", "hall0"), ("hall/a", "hall/b"), ("hall/b", "hall/a")]
+        {
+            let range = range(key, end);
+            assert!(
+                rights.allows(&Need::Read(range.clone())) && rights.allows(&Need::Write(range)),
+                "{key} {end}"
+            );
+        }
+        for (key, end) in [
+            ("hall", ""),
+            ("attic/", ""),
+            ("hall/", "\0"),
+            ("hall/lamp", "\0"),
+            ("hall/", "hall0\0"),
+            ("hall/", "z"),
+            ("hall", "hall0"),
+            ("\0", "\0"),
+            ("", ""),
+        ] {
+            let range = range(key, end);
+            assert!(
+                !rights.allows(&Need::Read(range.clone())) && !rights.allows(&Need::Write(range)),
+                "{key} {end}"
+            );
+        }
+        assert!(rights.allows(&Need::Known) && !rights.allows(&Need::Manage));
+    }
+
+    /// No key sorts after the keys that start with 0xff.
+    #[test]
+    fn the_last_prefix_of_all() {
+        let rights = Rights { prefix: b"\xff".into(), ..Rights::default() };
+        assert!(rights.allows(&Need::Read(KeyRange::new(b"\xff", b"\0"))));
+        assert!(!rights.allows(&Need::Read(KeyRange::new(b"\xfe", b"\0"))));
+    }
+
+    #[test]
+    fn reading_only() {
+        let rights = Rights { read_only: true, ..Rights::default() };
+        assert!(rights.allows(&Need::Read(KeyRange::all())) && rights.allows(&Need::Known));
+        assert!(!rights.allows(&Need::Write(range("a", ""))) && !rights.allows(&Need::Change));
+        let full = Rights::default();
+        assert!([Need::Manage, Need::Write(KeyRange::all())].iter().all(|need| full.allows(need)));
+    }
+}

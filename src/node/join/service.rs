@@ -1,0 +1,289 @@
+//! The client for a discovery service. It implements the subset of etcd's v2 protocol that a joining board needs.
+//!
+//! ```text
+//!   GET /TOKEN/_config/size   how many boards form the cluster
+//!   GET /TOKEN                the registered boards, with their registration order
+//!   PUT /TOKEN/ID             name=https://10.0.0.1:2380: registers this board, once; see `id`
+//! ```
+
+use std::{cell::Cell, time::Duration};
+
+use serde::Deserialize;
+use solder_base::input::percent_encode;
+use solder_client::client::{Endpoint, PlainAnswer, PlainRequest, ask_plain};
+
+use super::{Board, JoinUrl, Registered, url::SECRET_BYTES};
+
+/// The timeout for one host, after which the next host is tried.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+/// The cluster sizes that etcd's protocol allows and Solder's service creates.
+const SIZES: std::ops::RangeInclusive<u32> = 1..=9;
+
+/// Error codes of etcd's v2 API.
+const KEY_NOT_FOUND: u32 = 100;
+const NODE_EXISTS: u32 = 105;
+
+/// A client for one discovery token. Any of the hosts may serve the token.
+pub(super) struct Service<'a> {
+    pub(super) hosts: &'a [Endpoint],
+    token: &'a str,
+    secret: &'a [u8; SECRET_BYTES],
+    /// The index of the host that responded last, so that a dead host costs its timeout only once.
+    answers: Cell<usize>,
+}
+
+/// A failed request to the discovery service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ServiceError {
+    /// A retry may help.
+    Unreachable(String),
+    /// A permanent error, as one line that says what to do.
+    Useless(String),
+}
+
+#[derive(Deserialize)]
+struct Answer {
+    node: Node,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Node {
+    key: String,
+    value: String,
+    nodes: Vec<Node>,
+    #[serde(rename = "createdIndex")]
+    created_index: u64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Trouble {
+    #[serde(rename = "errorCode")]
+    code: u32,
+    message: String,
+    cause: String,
+}
+
+impl<'a> Service<'a> {
+    /// Creates a client for the token of `url` at these hosts.
+    pub(super) fn new(hosts: &'a [Endpoint], url: &'a JoinUrl) -> Service<'a> {
+        Service { hosts, token: &url.token, secret: &url.secret, answers: Cell::new(0) }
+    }
+
+    pub(super) async fn registered(&self) -> Result<Registered, ServiceError> {
+        let size = self.size().await?;
+        let answer = self.ask("GET", "", "").await?;
+        let node = self.read(&answer)?;
+        Ok(Registered::new(size, boards(node), self.secret, self.token))
+    }
+
+    async fn size(&self) -> Result<u32, ServiceError> {
+        let answer = self.ask("GET", "/_config/size", "").await?;
+        let text = self.read(&answer)?.value;
+        text.parse().ok().filter(|size| SIZES.contains(size)).ok_or_else(|| {
+            ServiceError::Useless(format!(
+                "the discovery token {} is for a cluster of {text:?} boards, and {} to {} can begin together: make another with \
+                 `solder discovery new --size N`",
+                self.token,
+                SIZES.start(),
+                SIZES.end()
+            ))
+        })
+    }
+
+    /// Registers this board. Returns false if the id is registered already.
+    pub(super) async fn register(&self, id: &str, name: &str, urls: &[String]) -> Result<bool, ServiceError> {
+        let value: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
+        let body = format!("value={}", percent_encode(&value.join(","), b""));
+        let answer = self.ask("PUT", &format!("/{id}?prevExist=false"), &body).await?;
+        match self.read(&answer) {
+            Ok(_) => Ok(true),
+            Err(_) if trouble(&answer).code == NODE_EXISTS => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sends the request to each host in turn. A host that does not know the token may be a different service, so the
+    /// next host is tried too.
+    async fn ask(&self, method: &str, path: &str, body: &str) -> Result<PlainAnswer, ServiceError> {
+        let path = format!("/{}{path}", self.token);
+        let request =
+            PlainRequest { method, path: &path, content_type: "application/x-www-form-urlencoded", body };
+        let (mut troubles, mut ignorant) = (Vec::new(), None);
+        let (first, count) = (self.answers.get(), self.hosts.len());
+        for place in (first..first + count).map(|place| place % count) {
+            let host = &self.hosts[place];
+            match ask_plain(host, request, ANSWER_MAX).await {
+                Ok(answer) if answer.status >= 500 => {
+                    troubles.push(format!("{host} answered {}", answer.status));
+                }
+                Ok(answer) if is_ignorant(&answer) => {
+                    // Prefer "unknown token" to the response of a host that is not a discovery service: it is more
+                    // informative.
+                    let says_more = trouble(&answer).code == KEY_NOT_FOUND;
+                    ignorant = ignorant.filter(|_| !says_more).or(Some(answer));
+                }
+                Ok(answer) => {
+                    self.answers.set(place);
+                    return Ok(answer);
+                }
+                Err(trouble) => troubles.push(trouble),
+            }
+        }
+        // An unreachable host may know the token, so the error is not permanent.
+        ignorant.filter(|_| troubles.is_empty()).ok_or_else(|| ServiceError::Unreachable(troubles.join("; ")))
+    }
+
+    fn read(&self, answer: &PlainAnswer) -> Result<Node, ServiceError> {
+        if let (200 | 201, Ok(found)) = (answer.status, serde_json::from_slice::<Answer>(&answer.body)) {
+            return Ok(found.node);
+        }
+        let Trouble { code, message, cause } = trouble(answer);
+        let hosts = self.hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let (token, status) = (self.token, answer.status);
+        Err(ServiceError::Useless(match code {
+            KEY_NOT_FOUND => format!(
+                "the discovery service at {hosts} does not know the token {token}: it has ended, or the URL is of another service: make a new \
+                 one with `solder discovery new`, or `solder invite` on a member of the cluster"
+            ),
+            0 => {
+                format!("{hosts} answered {status} and is no discovery service: check the URL of --discovery")
+            }
+            code => format!("the discovery service at {hosts} refuses: {message} ({code}) {cause}"),
+        }))
+    }
+}
+
+/// Whether the response shows that the host does not know the token, or is not a discovery service.
+fn is_ignorant(answer: &PlainAnswer) -> bool {
+    match answer.status {
+        200 | 201 => serde_json::from_slice::<Answer>(&answer.body).is_err(),
+        _ => matches!(trouble(answer).code, 0 | KEY_NOT_FOUND),
+    }
+}
+
+fn trouble(answer: &PlainAnswer) -> Trouble {
+    serde_json::from_slice(&answer.body).unwrap_or_default()
+}
+
+/// Returns the boards in registration order, whatever order the service lists them in. All boards must agree on the
+/// first.
+fn boards(token: Node) -> Vec<Board> {
+    let mut nodes = token.nodes;
+    nodes.sort_by_key(|node| node.created_index);
+    nodes.iter().filter_map(board).collect()
+}
+
+/// `None` if the node is not a board.
+fn board(node: &Node) -> Option<Board> {
+    let id = node.key.rsplit('/').next().filter(|id| *id != "_config" && !id.is_empty())?;
+    Some(Board::of_value(id.to_owned(), &node.value))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{BufRead as _, BufReader, Write as _},
+        net::TcpListener,
+        thread,
+    };
+
+    use super::*;
+
+    const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+
+    /// Starts a server that sends this response to every request. With `None`, it closes the connection instead.
+    fn host(answer: Option<(&'static str, &'static str)>) -> Endpoint {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("it listens");
+        let head = |(status, body): (&str, &str)| {
+            format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
+        };
+        let text = answer.map(head).unwrap_or_default();
+        thread::spawn(move || {
+            for socket in listener.incoming() {
+                let mut reader = BufReader::new(socket.expect("somebody calls"));
+                let mut line = String::new();
+                while reader.read_line(&mut line).is_ok_and(|bytes| bytes > 2) {
+                    line.clear();
+                }
+                let _ = reader.get_mut().write_all(text.as_bytes());
+            }
+        });
+        address.to_string().parse().expect("an endpoint")
+    }
+
+    /// The order of the hosts does not matter. "Unknown token" is reported only if no other host may know the token.
+    #[test]
+    fn the_host_that_knows_the_token_is_used() {
+        let knows = host(Some(("200 OK", r#"{"action":"get","node":{"key":"/T","value":"3"}}"#)));
+        let unknown = host(Some(("404 Not Found", r#"{"errorCode":100,"message":"Key not found"}"#)));
+        let page = host(Some(("200 OK", "hello")));
+        let missing = host(Some(("404 Not Found", "hello")));
+        let dead = host(None);
+        let size = |hosts: &[Endpoint]| {
+            let url = JoinUrl::parse(&format!("http://h/{TOKEN}")).expect("a URL");
+            async_io::block_on(Service::new(hosts, &url).size())
+        };
+        for other in [&unknown, &page, &missing, &dead] {
+            assert_eq!(size(&[other.clone(), knows.clone()]), Ok(3), "{other} first");
+            assert_eq!(size(&[knows.clone(), other.clone()]), Ok(3), "{other} last");
+        }
+        let fails = |first: &Endpoint, second: &Endpoint| {
+            size(&[first.clone(), second.clone()]).expect_err("nobody knows")
+        };
+        for (first, second) in [(&unknown, &page), (&page, &unknown), (&unknown, &missing)] {
+            let error = fails(first, second);
+            assert!(
+                matches!(&error, ServiceError::Useless(why) if why.contains("does not know")),
+                "{error:?}"
+            );
+        }
+        let error = fails(&page, &missing);
+        assert!(matches!(&error, ServiceError::Useless(why) if why.contains("is no discovery")), "{error:?}");
+        for (first, second) in [(&unknown, &dead), (&dead, &page)] {
+            let error = fails(first, second);
+            assert!(matches!(error, ServiceError::Unreachable(_)), "who is not there may know: {error:?}");
+        }
+    }
+
+    #[test]
+    fn forms_are_escaped() {
+        assert_eq!(percent_encode("b1=http://h:1", b""), "b1%3Dhttp%3A%2F%2Fh%3A1");
+        assert_eq!(percent_encode("\u{fc} a", b""), "%C3%BC%20a");
+    }
+
+    #[test]
+    fn boards_of_an_answer() {
+        let text = br#"{"action":"get","node":{"key":"/T","dir":true,"nodes":[
+            {"key":"/T/b","value":"b=https://h:2","createdIndex":3,"modifiedIndex":3},
+            {"key":"/T/_config","dir":true,"createdIndex":1},
+            {"key":"/T/a","value":"a=https://g:1,a=https://[::1]:1","createdIndex":2,"extra":[1]}]}}"#;
+        let answer: Answer = serde_json::from_slice(text).expect("an answer");
+        let boards = boards(answer.node);
+        assert_eq!(boards.iter().map(|board| board.id.as_str()).collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!((boards[0].urls.len(), &*boards[0].name), (2, "a"));
+        assert!(boards[1].is_at_one_of(&["https://g:1".into(), "https://h:2".into()]));
+        assert!(!boards[1].is_at_one_of(&["https://g:1".into()]));
+    }
+
+    #[test]
+    fn what_answers_say() {
+        let hosts = ["h:1".parse().expect("an endpoint")];
+        let url = JoinUrl::parse(&format!("http://h/{TOKEN}")).expect("a URL");
+        let service = Service::new(&hosts, &url);
+        let said = |status, body: &str| {
+            let answer = PlainAnswer { status, body: body.into() };
+            service.read(&answer).map(|_| ()).expect_err("no answer")
+        };
+        let ServiceError::Useless(unknown) = said(404, r#"{"errorCode":100,"message":"Key not found"}"#)
+        else {
+            panic!()
+        };
+        assert!(unknown.contains(&format!("does not know the token {TOKEN}")), "{unknown}");
+        let ServiceError::Useless(other) = said(404, "404 page not found") else { panic!() };
+        assert!(other.contains("is no discovery service"), "{other}");
+    }
+}

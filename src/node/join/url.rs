@@ -1,0 +1,279 @@
+//! Parses the URL that a board without data uses to join a cluster.
+//!
+//! ```text
+//!   http://10.0.0.9:2379/0123456789abcdef0123456789abcdef#S         a discovery service and a token
+//!   https://10.0.0.1:2380,10.0.0.2:2380/join/89ab0123cdef4567#S.P   members of a cluster and an invitation
+//!   mdns                                                            no join: only announce this board by mDNS
+//!   mdns:///join/89ab0123cdef4567#S.P                               an invitation; members are found by mDNS
+//!
+//!   S  the secret, 128 bits in hexadecimal: never sent, only proven
+//!   P  SHA-256 of the cluster's CA certificate, in hexadecimal
+//! ```
+//!
+//! As in any URL, the fragment after `#` is never sent.
+
+use solder_base::{
+    input,
+    types::{Bytes, from_hex},
+};
+use solder_client::client::Endpoint;
+
+use crate::peer::PeerUrl;
+
+/// The default ports.
+const SERVICE_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+
+pub(super) const SECRET_BYTES: usize = 16;
+pub(super) const PIN_BYTES: usize = 32;
+
+/// A cluster has fewer voters than this, so more hosts do not help.
+const HOSTS_MAX: usize = 16;
+
+/// A parsed discovery or invitation URL. `Debug` omits the secret.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+pub struct JoinUrl {
+    pub way: Way,
+    pub token: String,
+    #[debug(skip)]
+    pub secret: [u8; 16],
+    /// The URL has no secret, so the token is used as the secret. Every service that handled the token has seen it.
+    #[debug(skip)]
+    pub is_open: bool,
+}
+
+/// How a joining board finds the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// A discovery service, reached at any of these hosts. The cluster may not exist yet.
+    Service { hosts: Vec<Endpoint> },
+    /// Any of these members can admit this board.
+    Members { hosts: Vec<PeerUrl>, pin: Bytes },
+    /// Any host in the local network that claims by mDNS to be a member.
+    Neighbours { pin: Bytes },
+    /// There is no cluster to join. The board only announces itself by mDNS.
+    Here,
+}
+
+impl JoinUrl {
+    /// Whether the text looks like a join URL, even an invalid one.
+    pub fn is_meant(text: &str) -> bool {
+        let plain = input::plain_url(text).to_ascii_lowercase();
+        plain == "mdns" || ["http://", "https://", "mdns://"].iter().any(|scheme| plain.starts_with(scheme))
+    }
+
+    /// The error says what is wrong and how to get a valid URL.
+    pub fn parse(text: &str) -> Result<JoinUrl, String> {
+        let text = input::plain_url(text);
+        if text.eq_ignore_ascii_case("mdns") {
+            let secret = [0; SECRET_BYTES];
+            return Ok(JoinUrl { way: Way::Here, token: String::new(), secret, is_open: false });
+        }
+        if text.matches("://").count() > 1 {
+            return Err(form("there are two URLs in it, and one is needed"));
+        }
+        let (url, fragment) = text.split_once('#').unwrap_or((&text, ""));
+        let (scheme, rest) = url.split_once("://").ok_or_else(|| form("it has no scheme"))?;
+        let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
+        match scheme.to_ascii_lowercase().as_str() {
+            "http" => service(hosts, path, fragment),
+            "https" => members(hosts, path, fragment),
+            "mdns" => neighbours(hosts, path, fragment),
+            scheme => Err(form(&format!("its scheme is {scheme:?}"))),
+        }
+    }
+
+    /// SHA-256 of the cluster's CA certificate, if the URL has it.
+    pub fn pin(&self) -> Option<&Bytes> {
+        match &self.way {
+            Way::Members { pin, .. } | Way::Neighbours { pin } => Some(pin),
+            Way::Service { .. } | Way::Here => None,
+        }
+    }
+
+    /// Whether a board with this URL should announce itself by mDNS.
+    pub fn is_for_neighbours(&self) -> bool {
+        matches!(self.way, Way::Neighbours { .. } | Way::Here)
+    }
+
+    /// Peer URLs at which a member may be found: hints for a board that has found no other member.
+    pub fn member_hosts(&self) -> Vec<PeerUrl> {
+        match &self.way {
+            Way::Members { hosts, .. } => hosts.clone(),
+            Way::Service { hosts } => {
+                let peer =
+                    |host: &Endpoint| PeerUrl { is_tls: true, host: host.name().into(), port: PEER_PORT };
+                hosts.iter().map(peer).collect()
+            }
+            Way::Neighbours { .. } | Way::Here => Vec::new(),
+        }
+    }
+}
+
+fn service(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, String> {
+    let hosts = listed(hosts)?.map(|host| with_port(host, SERVICE_PORT).parse::<Endpoint>());
+    let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
+    let token = path.trim_end_matches('/');
+    let open =
+        from_hex::<SECRET_BYTES>(token).ok_or_else(|| form("its token is not 32 hexadecimal digits"))?;
+    let is_open = fragment.is_empty();
+    let secret = if is_open { Some(open) } else { from_hex(fragment) };
+    let secret = secret.ok_or_else(|| form("what follows # is not 32 hexadecimal digits"))?;
+    Ok(JoinUrl { way: Way::Service { hosts }, token: token.to_ascii_lowercase(), secret, is_open })
+}
+
+fn members(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, String> {
+    if !path.to_ascii_lowercase().starts_with("join/") {
+        return Err(format!(
+            "https:// leads to members, as in the URLs of `solder invite`; a discovery service is asked by http:// in this version: write \
+             http://{hosts}/{path} and what follows it, or have a board of yours make such a URL with `solder discovery new`"
+        ));
+    }
+    let url = |host| PeerUrl::parse(&format!("https://{}", with_port(host, PEER_PORT)));
+    let hosts = listed(hosts)?.map(url).collect::<Result<Vec<_>, _>>()?;
+    let (token, secret, pin) = invitation(path, fragment)?;
+    Ok(JoinUrl { way: Way::Members { hosts, pin }, token, secret, is_open: false })
+}
+
+fn neighbours(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, String> {
+    if !hosts.is_empty() {
+        return Err(form("mdns:// has no host: the local network is asked"));
+    }
+    let (token, secret, pin) = invitation(path, fragment)?;
+    Ok(JoinUrl { way: Way::Neighbours { pin }, token, secret, is_open: false })
+}
+
+fn invitation(path: &str, fragment: &str) -> Result<(String, [u8; SECRET_BYTES], Bytes), String> {
+    let is_token = |token: &&str| token.len() == 16 && token.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let path = path.trim_end_matches('/').to_ascii_lowercase();
+    let token = path.strip_prefix("join/").filter(is_token);
+    let token = token.ok_or_else(|| form("its path is not /join/ and 16 hexadecimal digits"))?;
+    let (secret, pin) =
+        fragment.split_once('.').ok_or_else(|| form("the secret and the pin behind # are missing"))?;
+    let secret = from_hex(secret).ok_or_else(|| form("its secret is not 32 hexadecimal digits"))?;
+    let pin = from_hex::<PIN_BYTES>(pin).ok_or_else(|| form("its pin is not 64 hexadecimal digits"))?;
+    Ok((token.to_ascii_lowercase(), secret, pin.to_vec().into()))
+}
+
+fn listed(hosts: &str) -> Result<impl Iterator<Item = &str>, String> {
+    let count = hosts.split(',').count();
+    if hosts.split(',').any(str::is_empty) {
+        return Err(form("a host is missing"));
+    }
+    if count > HOSTS_MAX {
+        return Err(form(&format!("it names {count} hosts, and at most {HOSTS_MAX} are asked")));
+    }
+    Ok(hosts.split(','))
+}
+
+fn with_port(host: &str, port: u16) -> String {
+    let named = host.rsplit_once(']').map_or(host, |(_, behind)| behind);
+    if named.contains(':') { host.to_owned() } else { format!("{host}:{port}") }
+}
+
+fn form(what: &str) -> String {
+    format!(
+        "{what}: give the URL that `solder invite` or `solder discovery new` has printed, all of it, in quotes"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+    const SECRET: &str = "ffeeddccbbaa99887766554433221100";
+
+    fn pin() -> String {
+        "ab".repeat(32)
+    }
+
+    #[test]
+    fn a_discovery_service() {
+        let url = JoinUrl::parse(&format!("http://10.0.0.9,b:99/{TOKEN}#{SECRET}")).expect("a URL");
+        let Way::Service { hosts } = &url.way else { panic!("{url:?}") };
+        assert_eq!(hosts.iter().map(ToString::to_string).collect::<Vec<_>>(), ["10.0.0.9:2379", "b:99"]);
+        assert_eq!((url.token.as_str(), url.secret[0], url.is_open), (TOKEN, 0xff, false));
+        assert_eq!(url.member_hosts()[1].to_string(), "https://b:2380");
+        let open = JoinUrl::parse(&format!("http://10.0.0.9/{TOKEN}")).expect("etcd's form");
+        assert_eq!((open.secret[1], open.is_open), (0x23, true));
+    }
+
+    #[test]
+    fn members_of_a_cluster() {
+        let text = format!("https://10.0.0.1,[fe80::1]:99/join/89ab0123cdef4567#{SECRET}.{}", pin());
+        let url = JoinUrl::parse(&text).expect("a URL");
+        let Way::Members { hosts, pin } = &url.way else { panic!("{url:?}") };
+        let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+        assert_eq!(hosts, ["https://10.0.0.1:2380", "https://[fe80::1]:99"]);
+        assert_eq!((url.token.as_str(), pin.len()), ("89ab0123cdef4567", 32));
+        let near = format!("mdns:///join/89ab0123cdef4567#{SECRET}.{}", self::pin());
+        assert!(matches!(JoinUrl::parse(&near).expect("a URL").way, Way::Neighbours { .. }));
+    }
+
+    #[test]
+    fn the_secret_is_not_shown() {
+        let url = JoinUrl::parse(&format!("http://h/{TOKEN}#{SECRET}")).expect("a URL");
+        assert!(!format!("{url:?}").contains("255"), "{url:?}");
+    }
+
+    #[test]
+    fn a_discovery_service_has_no_tls() {
+        for url in [format!("https://h:2379/{TOKEN}#{SECRET}"), "https://discovery.etcd.io/3e86b599".into()] {
+            let error = JoinUrl::parse(&url).expect_err(&url);
+            assert!(error.contains("a discovery service is asked by http://"), "{error}");
+            assert!(!error.contains(SECRET), "{error}");
+        }
+    }
+
+    #[test]
+    fn urls_with_changes_by_mail_and_chat() {
+        let url = format!("https://10.0.0.1:2380,10.0.0.2:2380/join/89ab0123cdef4567#{SECRET}.{}", pin());
+        let parsed = JoinUrl::parse(&url).expect("a URL");
+        let (front, back) = url.split_at(60);
+        for text in [
+            format!(" {url}\r\n"),
+            format!("\u{feff}<{url}>"),
+            format!("“{url}”."),
+            format!("'{front}\r\n  {back}'"),
+            format!("{front}\\\n{back}"),
+            format!("{front}\u{200b}\u{a0}{back}"),
+            url.replace('#', "%23"),
+            url.replace('#', "%23").replace(',', "%2C").replace("https:", "HTTPS:"),
+            url.to_ascii_uppercase(),
+            url.replace(',', ", "),
+        ] {
+            assert!(JoinUrl::is_meant(&text), "{text}");
+            assert_eq!(JoinUrl::parse(&text).as_ref(), Ok(&parsed), "{text}");
+        }
+        let two = JoinUrl::parse(&format!("{url}\n{url}")).expect_err("two");
+        assert!(two.starts_with("there are two URLs in it"), "{two}");
+        assert_eq!(JoinUrl::parse("“MDNS”").map(|url| url.way), Ok(Way::Here));
+        assert!(!JoinUrl::is_meant("kitchen") && !JoinUrl::is_meant("/boot/solder.url"));
+    }
+
+    #[test]
+    fn invalid_urls_are_explained() {
+        let bad = [
+            "".to_owned(),
+            "10.0.0.1".into(),
+            "ftp://h/x".into(),
+            format!("http:///{TOKEN}"),
+            "http://h".into(),
+            "http://h/short".into(),
+            format!("http://h/{TOKEN}#short"),
+            format!("http://h/{TOKEN}#{SECRET}0"),
+            format!("https://h/{TOKEN}#{SECRET}.{}", pin()),
+            format!("https://h/join/89ab0123cdef4567#{SECRET}"),
+            format!("https://h/join/89ab0123cdef4567#{SECRET}.ab"),
+            format!("mdns://h/join/89ab0123cdef4567#{SECRET}.{}", pin()),
+            format!("http://{}/{TOKEN}#{SECRET}", ["h"; 17].join(",")),
+            format!("http://h,,g/{TOKEN}#{SECRET}"),
+            format!("http://h/{TOKEN}#{}", "\u{fc}".repeat(16)),
+        ];
+        for bad in bad {
+            let error = JoinUrl::parse(&bad).expect_err(&bad);
+            assert!(!error.contains(SECRET), "{error}");
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Publishes through avahi, the mDNS responder of most Linux systems, by its D-Bus API.
+//!
+//! ```text
+//!   EntryGroupNew --> AddService --> Commit --> established
+//!                         ^                 --> name collision: avahi suggests another, such as "hall #2"
+//!                         +-- avahi's host name changed, or avahi restarted
+//! ```
+//!
+//! Avahi withdraws the service when this connection ends, so a board that crashes leaves nothing behind.
+
+use std::time::Duration;
+
+use async_io::Timer;
+use log::Level;
+use solder_base::dbus::{Body, Bus, Error, Message, Method};
+
+use super::{SERVICE_TYPE, Service, announce::Told};
+
+pub(super) const AVAHI: &str = "org.freedesktop.Avahi";
+const SERVER: &str = "org.freedesktop.Avahi.Server";
+const GROUP: &str = "org.freedesktop.Avahi.EntryGroup";
+
+const NAME_TAKEN: &str = "org.freedesktop.Avahi.CollisionError";
+
+/// The retry delay if D-Bus is unavailable. It may be restarting, or be installed later.
+const BUS_AGAIN_AFTER: Duration = Duration::from_secs(5);
+
+/// The most names to try after collisions. A cluster has fewer members, so more collisions are not accidental.
+const NAMES_MAX: usize = 100;
+
+/// On all interfaces, by IPv4 and IPv6.
+pub(super) const ALL: i32 = -1;
+
+/// States of avahi, and of a group of records.
+const RUNNING: u32 = 2;
+const ESTABLISHED: u32 = 2;
+const COLLISION: u32 = 3;
+const FAILURE: u32 = 4;
+
+#[derive(Default)]
+pub(super) struct Avahi {
+    /// `None`: there is no connection that can be used.
+    pub(super) bus: Option<Bus>,
+}
+
+/// Why avahi does not publish the service, or no longer does.
+pub(super) struct Ended {
+    pub(super) why: String,
+    pub(super) was_published: bool,
+}
+
+impl Avahi {
+    /// Publishes the service, and returns when avahi stops or fails.
+    pub(super) async fn publish(&mut self, service: &Service, told: &Told) -> Ended {
+        let mut publishing = Publishing { service, name: service.name.clone(), was_published: false, told };
+        let why = match self.try_publish(&mut publishing).await {
+            Ok(()) => "avahi is not running".into(),
+            Err(Error::Refused { text, .. }) => format!("avahi refuses it: {text}"),
+            Err(Error::Lost(error)) => {
+                self.bus = None;
+                format!("avahi cannot be reached by D-Bus: {error}")
+            }
+        };
+        Ended { why, was_published: publishing.was_published }
+    }
+
+    async fn try_publish(&mut self, publishing: &mut Publishing<'_>) -> Result<(), Error> {
+        let bus = self.connect().await?;
+        while bus.has(AVAHI).await? {
+            let group = bus.call(of_server("EntryGroupNew"), Body::default()).await?.body().text()?;
+            let ended = publishing.hold(bus, &group).await;
+            if let Err(Error::Refused { .. }) = &ended {
+                // Free the group, or its leftover records would coexist with those of the built-in responder.
+                bus.call(of_group(&group, "Free"), Body::default()).await?;
+            }
+            ended?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn connect(&mut self) -> Result<&mut Bus, Error> {
+        if self.bus.is_none() {
+            let mut bus = Bus::open().await?;
+            bus.listen(&format!("type='signal',sender='{AVAHI}'")).await?;
+            bus.listen(&format!("type='signal',member='NameOwnerChanged',arg0='{AVAHI}'")).await?;
+            self.bus = Some(bus);
+        }
+        Ok(self.bus.as_mut().expect("it is connected"))
+    }
+
+    /// Waits until avahi starts.
+    pub(super) async fn starts(&mut self) {
+        loop {
+            if let Some(bus) = &mut self.bus {
+                while let Ok(signal) = bus.signal().await {
+                    if new_owner(&signal).is_some_and(|owner| !owner.is_empty()) {
+                        return;
+                    }
+                }
+                self.bus = None;
+            }
+            Timer::after(BUS_AGAIN_AFTER).await;
+            if let Ok(bus) = self.connect().await
+                && let Ok(true) = bus.has(AVAHI).await
+            {
+                return;
+            }
+        }
+    }
+}
+
+struct Publishing<'a> {
+    service: &'a Service,
+    /// The service's name, or another one if that is taken.
+    name: String,
+    was_published: bool,
+    told: &'a Told,
+}
+
+impl Publishing<'_> {
+    /// Keeps an entry group up to date. Returns when avahi exits or restarts.
+    async fn hold(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
+        if bus.call(of_server("GetState"), Body::default()).await?.body().u32()? == RUNNING {
+            self.add(bus, group).await?;
+        }
+        loop {
+            let signal = bus.signal().await?;
+            if new_owner(&signal).is_some() {
+                return Ok(());
+            }
+            if signal.name != "StateChanged" {
+                continue;
+            }
+            let (mut body, is_group) = (signal.body(), signal.path == group);
+            match body.u32()? {
+                // The records must point to avahi's new host name.
+                RUNNING if signal.interface == SERVER => self.add(bus, group).await?,
+                ESTABLISHED if is_group => {
+                    self.was_published = true;
+                    let text = format!("boards find this one by mDNS as {:?}, through avahi", self.name);
+                    self.told.say(Level::Info, text);
+                }
+                COLLISION if is_group => {
+                    self.rename(bus).await?;
+                    self.add(bus, group).await?;
+                }
+                FAILURE if is_group => return Err(refused(body.text()?)),
+                _ => {}
+            }
+        }
+    }
+
+    async fn add(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
+        for _ in 0..NAMES_MAX {
+            bus.call(of_group(group, "Reset"), Body::default()).await?;
+            // Domain and host are empty, so avahi uses its own and this board claims no host name.
+            let record = Body::default().i32(ALL).i32(ALL).u32(0).text(&self.name).text(SERVICE_TYPE);
+            let record = record.text("").text("").u16(self.service.port).no_bytes();
+            match bus.call(of_group(group, "AddService"), record).await {
+                Err(Error::Refused { name, .. }) if name == NAME_TAKEN => self.rename(bus).await?,
+                Err(error) => return Err(error),
+                Ok(_) => return bus.call(of_group(group, "Commit"), Body::default()).await.map(drop),
+            }
+        }
+        Err(refused(format!("{NAMES_MAX} names are taken, the last was {:?}", self.name)))
+    }
+
+    async fn rename(&mut self, bus: &mut Bus) -> Result<(), Error> {
+        let taken = Body::default().text(&self.name);
+        self.name = bus.call(of_server("GetAlternativeServiceName"), taken).await?.body().text()?;
+        Ok(())
+    }
+}
+
+fn refused(text: String) -> Error {
+    Error::Refused { name: String::new(), text }
+}
+
+pub(super) fn of_server(name: &str) -> Method<'_> {
+    Method { service: AVAHI, path: "/", interface: SERVER, name }
+}
+
+pub(super) fn of_group<'a>(path: &'a str, name: &'a str) -> Method<'a> {
+    Method { service: AVAHI, path, interface: GROUP, name }
+}
+
+/// Returns the new owner of avahi's bus name if the signal reports a change. An empty owner means that avahi exited.
+pub(super) fn new_owner(signal: &Message) -> Option<String> {
+    let mut body = signal.body();
+    let mut texts = || body.text().ok();
+    if signal.name == "NameOwnerChanged" && texts()? == AVAHI {
+        texts().and_then(|_old| texts())
+    } else {
+        None
+    }
+}

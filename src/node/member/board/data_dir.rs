@@ -1,0 +1,466 @@
+//! The data directory: its layout, its lock, and the member's identity in `member.toml`.
+//!
+//! ```text
+//!   data-dir/        0700
+//!     LOCK           held (flock) by the serving process; contains its pid, for a second process's error message
+//!     member.toml    format, ids, name, incarnation, recent starts; written before anything else is created
+//!     wal/  db/      see `wal` and `store`
+//!     devices.toml   commands for this board's devices that the cluster does not have yet: see `devices`
+//!     devices.live   the outputs' state since this boot; past/ has their history: see `devices`
+//!     services.toml  this board's services, independent of its cluster: see `services`
+//!     tls/           this board's keys and certificates, if boards join by URL: see `peer`
+//! ```
+//!
+//! A crash during creation leaves `LOCK`, and possibly `member.toml.new` or a complete `member.toml`. The next start
+//! continues from there. `clear` first renames `member.toml` to `member.toml.old`, so that after a crash the next start
+//! can delete what is left.
+//!
+//! `tls/` may exist before the board is a member, because the board needs its key to join. A directory that has other
+//! files but no `member.toml` is not Solder's, and is not touched.
+
+use std::{
+    fs::{self, DirBuilder, File, OpenOptions},
+    io::{self, Read as _, Write as _},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
+    path::{Path, PathBuf},
+};
+
+use serde::{Deserialize, Serialize};
+use solder_base::{
+    system::{sync_directory, write_whole},
+    types::{ClusterId, NodeId, Start, Starts},
+};
+use solder_core::{snapshot::forget_unfinished, store::FileLock};
+
+use super::open_error::OpenError;
+
+/// The format that this version writes, and the newest that it reads.
+const FORMAT: u32 = 1;
+
+const LOCK: &str = "LOCK";
+const MEMBER: &str = "member.toml";
+/// See `write_whole`.
+const MEMBER_NEW: &str = "member.toml.new";
+const MEMBER_OLD: &str = "member.toml.old";
+const TLS: &str = "tls";
+const WAL: &str = "wal";
+const DB: &str = "db";
+/// These files belong to the member, although another layer writes them.
+const DEVICES: [&str; 2] = ["devices.toml", "devices.toml.new"];
+/// Other layers write these too. They belong to the board, and stay when the member is cleared.
+const OF_BOARD: [&str; 5] = ["services.toml", "services.toml.new", "devices.live", "past", "console"];
+const LOST_AND_FOUND: &str = "lost+found";
+
+const HEAD: &str =
+    "# This member's identity, written by Solder. Do not edit it, and do not copy it to another board.\n";
+
+/// The identity of this member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::member) struct Identity {
+    pub(in crate::member) cluster: ClusterId,
+    pub(in crate::member) member: NodeId,
+    pub(in crate::member) name: String,
+    /// The host name after which the board was named. `None`: the operator chose its name.
+    pub(in crate::member) host_name: Option<String>,
+    /// The name under which the cluster may still have the keys of this board's devices.
+    pub(in crate::member) former_name: Option<String>,
+    /// The name of the member that this board has joined to replace, while the replacement is still undecided.
+    pub(in crate::member) replaces: Option<String>,
+    /// A random number chosen when the directory is created. A board with the same ids but a different incarnation has
+    /// lost its data.
+    pub(in crate::member) incarnation: u64,
+    /// The id of the new cluster while this data is being converted (see `force_new_cluster`).
+    pub(in crate::member) becomes: Option<ClusterId>,
+    /// A `force-new-cluster` setting in the config file or the environment has already taken effect. Starting without
+    /// the setting resets this.
+    pub(in crate::member) is_forced: bool,
+    /// When this member founded its cluster, alone or with others, in Unix seconds by its own clock. 0: it did not, or the time
+    /// is unknown.
+    pub(in crate::member) founded_s: u64,
+    /// This member's recent process starts. The last one is the running process. Empty if no start has been recorded
+    /// yet, or if the last one could not be written.
+    pub(in crate::member) starts: Starts,
+}
+
+/// The contents of `member.toml`. TOML's integers are signed, so ids are hexadecimal strings, as everywhere.
+#[derive(Serialize, Deserialize)]
+struct Written {
+    format: u32,
+    cluster_id: String,
+    member_id: String,
+    name: String,
+    host_name: Option<String>,
+    /// Older versions ignore this field and the next, and drop them when they write this file.
+    former_name: Option<String>,
+    replaces: Option<String>,
+    /// Absent in directories of 0.1.0.
+    incarnation: Option<String>,
+    becomes: Option<String>,
+    is_forced: Option<bool>,
+    /// Absent where `Identity` has 0.
+    founded_s: Option<u64>,
+    /// Each start as `number-mark`, in hexadecimal. Absent in directories from older versions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    starts: Vec<String>,
+}
+
+/// The part that is read first: it is the same in all formats.
+#[derive(Deserialize)]
+struct Format {
+    format: u32,
+}
+
+/// A data directory that is locked until this is dropped.
+#[derive(Debug)]
+pub struct DataDir {
+    path: PathBuf,
+    _lock: FileLock,
+}
+
+/// Creates the directory if it does not exist, and locks it. Creates no lock file in a directory that is not Solder's.
+pub fn claim(path: &Path) -> Result<DataDir, OpenError> {
+    make(path)?;
+    if !forget_unfinished(path, has_data(path)) {
+        let what = "a restore was cut off here: run `solder snapshot restore` again, which starts from the beginning";
+        return Err(OpenError::no_store(path, what));
+    }
+    if let Some(file) = foreign_file(path)?
+        && !has_data(path)
+        && !path.join(MEMBER_OLD).exists()
+    {
+        return Err(not_ours(path, &file));
+    }
+    let dir = DataDir { path: path.to_path_buf(), _lock: lock(path)? };
+    if path.join(MEMBER_OLD).exists() && !has_data(path) {
+        dir.clear()?;
+    }
+    Ok(dir)
+}
+
+impl DataDir {
+    /// Removes the member with all its files except the lock, so that the board can join a cluster. If power fails meanwhile, the next
+    /// start finishes it.
+    pub fn clear(&self) -> Result<(), OpenError> {
+        let old = self.path.join(MEMBER_OLD);
+        let cleared = || {
+            if has_data(&self.path) {
+                fs::rename(self.path.join(MEMBER), &old)?;
+                sync_directory(&self.path)?;
+            }
+            for folder in [TLS, WAL, DB] {
+                unless_missing(fs::remove_dir_all(self.path.join(folder)))?;
+            }
+            for file in DEVICES {
+                unless_missing(fs::remove_file(self.path.join(file)))?;
+            }
+            sync_directory(&self.path)?;
+            fs::remove_file(&old)?;
+            sync_directory(&self.path)
+        };
+        cleared().map_err(|error| io_error(&self.path, "cannot be cleared", &error))
+    }
+
+    pub(in crate::member) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(in crate::member) fn db(&self) -> PathBuf {
+        self.path.join(DB)
+    }
+
+    /// The folder of this board's keys, if it has any.
+    pub fn tls_dir(&self) -> PathBuf {
+        tls_dir(&self.path)
+    }
+
+    pub(in crate::member) fn wal(&self) -> PathBuf {
+        self.path.join(WAL)
+    }
+
+    /// Reads the identity from `member.toml`. In an empty directory, writes and returns the result of `founder`.
+    pub(in crate::member) fn identity(
+        &self,
+        founder: impl FnOnce() -> Identity,
+    ) -> Result<Identity, OpenError> {
+        let path = self.path.join(MEMBER);
+        match fs::read_to_string(&path) {
+            Ok(text) => {
+                let identity = read(&path, &text)?;
+                if identity.incarnation != 0 {
+                    return Ok(identity);
+                }
+                self.keep(Identity { incarnation: draw(), ..identity })
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => match foreign_file(&self.path)? {
+                Some(file) => Err(not_ours(&self.path, &file)),
+                None => self.keep(founder()),
+            },
+            Err(error) => Err(io_error(&path, "cannot be read", &error)),
+        }
+    }
+
+    /// Writes this identity to `member.toml`.
+    pub(in crate::member) fn keep(&self, identity: Identity) -> Result<Identity, OpenError> {
+        let written = self.write(&identity);
+        written.map_err(|error| io_error(&self.path.join(MEMBER), "cannot be written", &error))?;
+        Ok(identity)
+    }
+
+    /// Records another start of this member. Peers remember it, so it must be durable before they learn of it. If the
+    /// write fails, for example on a full disk, the member runs without a start count.
+    pub(in crate::member) fn count_start(&self, mut identity: Identity) -> Identity {
+        identity.starts.begin(draw());
+        if let Err(error) = self.write(&identity) {
+            log::warn!(
+                "{} cannot be written: {error}: should this card be replaced by an older copy of it, the other members may not \
+                 notice",
+                self.path.join(MEMBER).display()
+            );
+            identity.starts = Starts::default();
+        }
+        identity
+    }
+
+    /// Resets the list of starts (see `Starts::begin_anew`). If the write fails, peers that were offline for a long
+    /// time may again conclude that this member's storage was rolled back, and the leader repairs it again.
+    pub(in crate::member) fn begin_starts_anew(&self, identity: &mut Identity) {
+        identity.starts.begin_anew();
+        if let Err(error) = self.write(identity) {
+            log::warn!("{} cannot be written: {error}", self.path.join(MEMBER).display());
+        }
+    }
+
+    fn write(&self, identity: &Identity) -> io::Result<()> {
+        let written = Written {
+            format: FORMAT,
+            cluster_id: identity.cluster.to_string(),
+            member_id: identity.member.to_string(),
+            name: identity.name.clone(),
+            host_name: identity.host_name.clone(),
+            former_name: identity.former_name.clone(),
+            replaces: identity.replaces.clone(),
+            incarnation: Some(format!("{:x}", identity.incarnation)),
+            becomes: identity.becomes.map(|cluster| cluster.to_string()),
+            is_forced: identity.is_forced.then_some(true),
+            founded_s: Some(identity.founded_s).filter(|at| (1..=i64::MAX as u64).contains(at)),
+            starts: identity
+                .starts
+                .iter()
+                .map(|start| format!("{:x}-{:x}", start.number, start.mark))
+                .collect(),
+        };
+        let text = toml::to_string(&written).map_err(io::Error::other)?;
+        write_whole(&self.path.join(MEMBER), &format!("{HEAD}{text}"))
+    }
+}
+
+/// The folder of a board's keys, if it has any.
+pub fn tls_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join(TLS)
+}
+
+/// The cluster that a data directory belongs to. Works while its member runs.
+pub fn cluster(data_dir: &Path) -> Result<ClusterId, OpenError> {
+    let path = data_dir.join(MEMBER);
+    let text = fs::read_to_string(&path).map_err(|error| io_error(&path, "cannot be read", &error))?;
+    read(&path, &text).map(|identity| identity.cluster)
+}
+
+/// The name of the member that a data directory belongs to. `None`: there is none, or it cannot be read.
+pub fn resident(data_dir: &Path) -> Option<String> {
+    let path = data_dir.join(MEMBER);
+    read(&path, &fs::read_to_string(&path).ok()?).ok().map(|identity| identity.name)
+}
+
+/// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the lock could make another process
+/// fail.
+pub fn is_in_use(data_dir: &Path) -> bool {
+    let Ok(lock) = fs::metadata(data_dir.join(LOCK)) else { return false };
+    let (locks, inode) = (fs::read_to_string("/proc/locks").unwrap_or_default(), format!(":{}", lock.ino()));
+    let is_of_it = |line: &str| line.contains("FLOCK") && line.split(' ').any(|word| word.ends_with(&inode));
+    locks.lines().any(is_of_it)
+}
+
+/// Is this the name of a file that belongs in a data directory?
+pub(in crate::member) fn is_ours(name: &str) -> bool {
+    let of_member = [LOCK, MEMBER, MEMBER_NEW, MEMBER_OLD, TLS, WAL, DB, LOST_AND_FOUND];
+    of_member.iter().chain(&DEVICES).chain(&OF_BOARD).any(|ours| *ours == name)
+}
+
+/// Returns whether this data directory belongs to a member. If it does, the settings for a first start are ignored.
+pub fn has_data(data_dir: &Path) -> bool {
+    data_dir.join(MEMBER).exists()
+}
+
+/// A random nonzero number for incarnations and ids, where 0 means none.
+pub(in crate::member) fn draw() -> u64 {
+    fastrand::u64(1..)
+}
+
+/// Finds a file that should not exist before the board is a member. Without `member.toml`, such a file means that the
+/// directory is not Solder's.
+fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
+    let failed = |error| io_error(path, "cannot be listed", &error);
+    for file in fs::read_dir(path).map_err(failed)? {
+        let name = file.map_err(failed)?.file_name();
+        let known = [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS];
+        if !known.iter().chain(&OF_BOARD).any(|known| name == *known) {
+            return Ok(Some(name.to_string_lossy().into_owned()));
+        }
+    }
+    Ok(None)
+}
+
+fn not_ours(path: &Path, file: &str) -> OpenError {
+    OpenError(format!(
+        "{} is not empty and no data directory of solder (it holds {file:?} and no member.toml): give another --data-dir",
+        path.display()
+    ))
+}
+
+fn read(path: &Path, text: &str) -> Result<Identity, OpenError> {
+    let bad = |what: String| {
+        let path = path.display();
+        OpenError(format!(
+            "{path} is damaged ({what}): restore it from a copy, or this member from a snapshot or its peers"
+        ))
+    };
+    let Format { format } = toml::from_str(text).map_err(|error| bad(one_line(&error)))?;
+    if format != FORMAT {
+        return Err(OpenError(format!(
+            "{} is of format {format}, this build knows format {FORMAT}: install the build that wrote it, or a newer one",
+            path.display()
+        )));
+    }
+    let written: Written = toml::from_str(text).map_err(|error| bad(one_line(&error)))?;
+    let id = |name: &str, text: &str| match u64::from_str_radix(text, 16) {
+        Ok(id) if id != 0 => Ok(id),
+        _ => Err(bad(format!("{name} {text:?} is no id"))),
+    };
+    Ok(Identity {
+        cluster: ClusterId(id("cluster_id", &written.cluster_id)?),
+        member: NodeId(id("member_id", &written.member_id)?),
+        name: written.name,
+        host_name: written.host_name,
+        former_name: written.former_name,
+        replaces: written.replaces,
+        incarnation: written.incarnation.map_or(Ok(0), |text| id("incarnation", &text))?,
+        becomes: written.becomes.map(|text| id("becomes", &text).map(ClusterId)).transpose()?,
+        is_forced: written.is_forced.unwrap_or(false),
+        founded_s: written.founded_s.unwrap_or(0),
+        starts: read_starts(&written.starts).ok_or_else(|| bad("starts cannot be read".into()))?,
+    })
+}
+
+fn read_starts(written: &[String]) -> Option<Starts> {
+    let number = |text: &str| u64::from_str_radix(text, 16).ok();
+    let start = |text: &String| {
+        let (count, mark) = text.split_once('-')?;
+        Some(Start { number: number(count)?, mark: number(mark)? })
+    };
+    written.iter().map(start).collect::<Option<Vec<_>>>().map(Starts::new)
+}
+
+fn one_line(error: &toml::de::Error) -> String {
+    error.message().replace('\n', " ")
+}
+
+fn make(path: &Path) -> Result<(), OpenError> {
+    let failed = |error| io_error(path, "cannot be made", &error);
+    match fs::metadata(path) {
+        Ok(found) if found.is_dir() => Ok(()),
+        Ok(_) => Err(OpenError(format!("{} is no directory: give another --data-dir", path.display()))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
+            sync_directory(path.parent().unwrap_or(path)).map_err(failed)
+        }
+        Err(error) => Err(io_error(path, "cannot be looked at", &error)),
+    }
+}
+
+fn lock(path: &Path) -> Result<FileLock, OpenError> {
+    let name = path.join(LOCK);
+    let opened =
+        OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&name);
+    let file = opened.map_err(|error| io_error(path, "cannot be written", &error))?;
+    match FileLock::take(file).map_err(|error| io_error(&name, "cannot be locked", &error))? {
+        Ok(lock) => {
+            let mut file: &File = &lock;
+            let noted = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
+            // The pid is only for a second process's error message. A full copy-on-write disk may reject the write.
+            noted.unwrap_or_else(|error| {
+                log::debug!("{} does not hold this process's id: {error}", name.display())
+            });
+            Ok(lock)
+        }
+        Err(mut held) => {
+            let mut pid = String::new();
+            // The process id is only for the message: if it cannot be read, it is left out.
+            let _ = held.read_to_string(&mut pid);
+            let pid = pid.trim().parse::<u32>();
+            let holder = pid.map_or_else(|_| "another process".to_owned(), |pid| format!("process {pid}"));
+            Err(OpenError(format!(
+                "the data directory {} is in use by {holder}: stop it, or give this one another --data-dir",
+                path.display()
+            )))
+        }
+    }
+}
+
+/// Treats "not found" as success when removing a file or directory.
+pub fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
+    removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+pub(in crate::member) fn io_error(path: &Path, what: &str, error: &io::Error) -> OpenError {
+    OpenError(format!(
+        "{} {what}: {error}: check the path, its owner and permissions, and that the disk is mounted for writing",
+        path.display()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(path: &Path) -> Vec<String> {
+        let files = fs::read_dir(path).expect("it can be listed");
+        let mut names: Vec<String> =
+            files.map(|file| file.expect("a file").file_name().to_string_lossy().into_owned()).collect();
+        names.sort();
+        names
+    }
+
+    /// After a power cut at any step, the next start finds the whole member or removes what is left of it.
+    #[test]
+    fn a_member_is_cleared_whole_or_not_at_all() {
+        let scratch = tempfile::TempDir::new().expect("a temporary directory");
+        let steps: [&[&str]; 4] =
+            [&[MEMBER_OLD, TLS, WAL, DB], &[MEMBER_OLD, WAL, DB], &[MEMBER_OLD, DB], &[MEMBER_OLD]];
+        for left in steps {
+            let path = scratch.path().join(left.len().to_string());
+            for name in &left[1..] {
+                fs::create_dir_all(path.join(name)).expect("room");
+                fs::write(path.join(name).join("file"), "x").expect("room");
+            }
+            fs::create_dir_all(path.join(LOST_AND_FOUND)).expect("room");
+            fs::write(path.join(MEMBER_OLD), "old").expect("room");
+            assert!(!has_data(&path));
+            drop(claim(&path).expect("it goes on"));
+            assert_eq!(names(&path), [LOCK, LOST_AND_FOUND], "{left:?}");
+        }
+        let path = scratch.path().join("whole");
+        fs::create_dir_all(path.join(DB)).expect("room");
+        fs::write(path.join(MEMBER), "now").expect("room");
+        assert!(!is_in_use(&path));
+        let dir = claim(&path).expect("it has a member");
+        assert!(is_in_use(&path));
+        assert_eq!(names(&path), [LOCK, DB, MEMBER]);
+        fs::write(dir.path().join(DEVICES[0]), "format = 1").expect("room");
+        fs::write(dir.path().join(OF_BOARD[0]), "format = 1").expect("room");
+        dir.clear().expect("it can be removed");
+        drop(dir);
+        assert_eq!(names(&path), [LOCK, OF_BOARD[0]]);
+        claim(&path).expect("a board that only has services can become a member");
+    }
+}

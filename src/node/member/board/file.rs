@@ -1,0 +1,22 @@
+//! Small TOML files in a board's data directory. Errors are one line that names the file.
+
+use std::{fs, io, path::Path};
+
+use serde::Serialize;
+use solder_base::system::write_whole;
+
+/// Returns `None` if the file does not exist.
+pub fn read(folder: &Path, name: &str) -> Result<Option<String>, String> {
+    match fs::read_to_string(folder.join(name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => {
+            read.map(Some).map_err(|error| format!("{} cannot be read: {error}", folder.join(name).display()))
+        }
+    }
+}
+
+pub fn keep(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), String> {
+    let text = toml::to_string(content).map_err(|error| error.to_string())?;
+    write_whole(&folder.join(name), &text)
+        .map_err(|error| format!("{} cannot be written: {error}", folder.join(name).display()))
+}

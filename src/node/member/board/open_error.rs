@@ -1,0 +1,43 @@
+//! `OpenError`, the error for a member that cannot start.
+
+use std::path::Path;
+
+use solder_base::types::Command;
+use solder_core::{store::StoreError, wal::WalError};
+
+/// Why a member does not start: one line with the problem, the file, and what to do.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct OpenError(pub(in crate::member) String);
+
+impl OpenError {
+    /// There is no store in this directory that could be used.
+    pub(in crate::member) fn no_store(path: &Path, what: &str) -> OpenError {
+        OpenError(format!("{}: {what}", path.display()))
+    }
+}
+
+impl From<StoreError> for OpenError {
+    fn from(error: StoreError) -> OpenError {
+        OpenError(error.to_string())
+    }
+}
+
+impl From<WalError> for OpenError {
+    fn from(error: WalError) -> OpenError {
+        OpenError(error.to_string())
+    }
+}
+
+/// Fails if the cluster's feature level is too new for this version. The member would otherwise fail on the first entry
+/// that it does not support.
+pub(in crate::member) fn check_level(settled: u32) -> Result<(), OpenError> {
+    let known = Command::level_known();
+    if settled <= known {
+        return Ok(());
+    }
+    Err(OpenError(format!(
+        "the cluster uses feature level {settled}, and this build supports levels up to {known}: install the build that the \
+         other members run"
+    )))
+}

@@ -1,0 +1,172 @@
+//! `Cluster`: the narrow interface to a member that devices, services, DNS, MQTT and pigpio use. It covers keys, leases
+//! and the member list.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use solder_base::types::{Command, Error, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest};
+use solder_client::rpc::{Condition, conditions::Code};
+use solder_core::store::RevRecord;
+
+use super::{
+    Member, OwnLease, WatchId, WatchStream, changes_after,
+    engine::core::Core,
+    requests::{hidden_keys::txn_of, names::names},
+};
+
+/// The id of the single watch on a stream returned by `Cluster::follow`.
+const FOLLOWED: WatchId = WatchId(0);
+
+/// Methods that only forward a call are documented on [`Member`].
+#[derive(Clone)]
+pub struct Cluster(Member);
+
+/// The outcome of a transaction.
+#[derive(Clone, Copy, Debug)]
+pub struct Committed {
+    pub revision: Revision,
+    pub succeeded: bool,
+}
+
+impl Cluster {
+    pub fn new(member: &Member) -> Cluster {
+        Cluster(member.clone())
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.0.id()
+    }
+
+    /// A counter that increases each time this member starts.
+    pub fn start_number(&self) -> u64 {
+        self.0.engine.identity.starts.last().number
+    }
+
+    pub fn name(&self) -> String {
+        self.0.name()
+    }
+
+    /// The current host name, if it has changed and the board has kept its old name. See `startup::board_name`.
+    pub fn host_alias(&self) -> Option<String> {
+        let before = self.0.engine.written(|identity| identity.host_name.clone())?;
+        self.0.engine.options.host_name.clone().filter(|now| *now != before)
+    }
+
+    /// The board's previous name, if its device keys may not have been moved to the new name yet. The value survives
+    /// restarts until `forget_former_name` is called.
+    pub fn former_name(&self) -> Option<String> {
+        self.0.engine.written(|identity| identity.former_name.clone())
+    }
+
+    /// Call this once the board's device keys have been moved to its current name.
+    pub fn forget_former_name(&self) {
+        if self.former_name().is_some()
+            && let Err(error) = self.0.engine.rewrite(|identity| identity.former_name = None)
+        {
+            log::warn!(
+                "this board still remembers its former name, and looks for keys under it at the next start: {error}"
+            );
+        }
+    }
+
+    pub fn named_members(&self) -> BTreeMap<NodeId, String> {
+        self.0.named_members()
+    }
+
+    /// Waits until the members or their names differ from `known`. Checks once per tick.
+    pub async fn members_change(&self, known: &BTreeMap<NodeId, String>) {
+        let is_news = |core: &mut Core| !names(core).eq(known.iter().map(|(id, name)| (*id, name.as_str())));
+        self.0.engine.until_seen_at_a_tick(is_news).await;
+    }
+
+    /// The name and the peer URLs of each member.
+    pub async fn peer_urls(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
+        Ok(self.0.members(false).await?.into_iter().map(|member| (member.name, member.peer_urls)).collect())
+    }
+
+    /// Waits until this member loses its leader (`had` is true) or learns of a leader (`had` is false).
+    pub async fn leader_change(&self, had: bool) {
+        self.0.engine.until(|core| core.leader().is_some() != had).await;
+    }
+
+    pub fn is_current(&self) -> bool {
+        self.0.is_current()
+    }
+
+    /// Waits until `is_current` returns `wanted`.
+    pub async fn until_current(&self, wanted: bool) {
+        self.0.engine.until(|core| core.is_current() == wanted).await;
+    }
+
+    pub fn report(&self, condition: Condition) {
+        self.0.report(condition);
+    }
+
+    pub fn warn(&self, condition: Condition) {
+        self.0.warn(condition);
+    }
+
+    pub fn clear(&self, code: Code) {
+        self.0.clear(code);
+    }
+
+    pub async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
+        self.0.read_hidden(range).await
+    }
+
+    /// Applies the operations atomically. They may change keys that are hidden from clients.
+    pub async fn write_hidden(&self, operations: Vec<TxnOp>) -> Result<(), Error> {
+        self.0.change(Vec::new(), operations).await.map(drop)
+    }
+
+    pub async fn replayed(&self) {
+        self.0.replayed().await;
+    }
+
+    pub async fn read_barrier(&self) -> Result<(), Error> {
+        self.0.read_barrier().await
+    }
+
+    pub async fn read_here(&self, range: KeyRange) -> Result<(Vec<RevRecord>, Revision), Error> {
+        self.0.read_here(range).await
+    }
+
+    pub async fn read_matching(
+        &self,
+        range: KeyRange,
+        revision: Revision,
+        matches: impl Fn(&[u8]) -> bool,
+    ) -> Result<(Vec<RevRecord>, Revision), Error> {
+        self.0.read_matching(range, revision, matches).await
+    }
+
+    /// Like `read_here`, but also returns a stream of all later changes.
+    pub async fn follow(&self, range: KeyRange) -> Result<(Vec<RevRecord>, WatchStream), Error> {
+        let (rows, revision) = self.read_here(range.clone()).await?;
+        Ok((rows, self.watch_after(range, revision)?))
+    }
+
+    /// A stream of the changes after this revision.
+    pub fn watch_after(&self, range: KeyRange, revision: Revision) -> Result<WatchStream, Error> {
+        let mut stream = self.0.watch_stream();
+        stream.create(FOLLOWED, changes_after(range, revision))?;
+        Ok(stream)
+    }
+
+    /// Returns once the transaction is durable and applied. After `Error::Timeout`, it may still take effect.
+    pub async fn txn(&self, request: TxnRequest) -> Result<Committed, Error> {
+        let txn = txn_of(self.0.propose(Command::Txn(request)).await?.outcome);
+        Ok(Committed { revision: txn.revision, succeeded: txn.succeeded })
+    }
+
+    /// Renews a lease, or grants a new one.
+    pub async fn keep_lease(&self, lease: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
+        match lease {
+            Some(id) => self.0.lease_keep_alive(id).await?.map(|_| id).ok_or(Error::LeaseNotFound),
+            None => Ok(self.0.lease_grant(LeaseId::NONE, ttl.as_secs() as i64).await?.0),
+        }
+    }
+
+    pub fn own_lease(&self, ttl: Duration) -> OwnLease {
+        OwnLease::new(self.clone(), ttl)
+    }
+}

@@ -1,0 +1,161 @@
+//! Raises and clears alarms, and explains them to operators.
+//!
+//! ```text
+//!   a needed member has no space to flush  --> Activate     by the leader or the member (`Node::overfilled`)
+//!   it has free space again                --> Deactivate   by the member, since only it knows
+//!   it is no longer needed, or was removed --> Deactivate   by the leader
+//! ```
+//!
+//! An alarm takes effect only once it is in the Raft log, so all members reject the same writes.
+
+use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId};
+use solder_client::rpc::{
+    Condition,
+    conditions::{ALARM_CORRUPT, ALARM_NOSPACE},
+};
+
+use super::Core;
+use crate::member::threads::reports::AppliedReport;
+
+impl Core {
+    /// Proposes the next alarm change, if one is due. Further changes wait until that one is applied.
+    pub(super) fn tend_alarms(&mut self) {
+        if self.own_alarm.is_asked {
+            return;
+        }
+        if let Some(change) = self.due_alarm() {
+            self.own_alarm.is_asked = true;
+            self.propose_own(&Command::Alarm(change));
+        }
+    }
+
+    fn due_alarm(&self) -> Option<AlarmRequest> {
+        let node = self.replica.node();
+        let change = |action, member, kind| AlarmRequest { action, member, kind };
+        if self.own_alarm.is_for_room && self.quota.has_room() && self.has_own_alarm() {
+            return Some(change(AlarmAction::Deactivate, self.me(), AlarmKind::NoSpace));
+        }
+        let is_raised = |id| self.alarms.contains(&(id, AlarmKind::NoSpace));
+        if let Some(id) = node.overfilled().into_iter().find(|id| !is_raised(*id)) {
+            return Some(change(AlarmAction::Activate, id, AlarmKind::NoSpace));
+        }
+        // Until the removal is applied, its entry may still be replaced.
+        let has_gone = |id| node.membership().removed.contains(&id) && self.member_table.row(id).is_none();
+        let is_over = |(id, kind): &&(NodeId, AlarmKind)| {
+            has_gone(*id) || *kind == AlarmKind::NoSpace && node.spares(*id)
+        };
+        let over = self.alarms.iter().find(is_over).filter(|_| self.is_leader());
+        over.map(|(id, kind)| change(AlarmAction::Deactivate, *id, *kind))
+    }
+
+    /// Raises the NOSPACE alarm because the store has reached its quota, and logs the fix once.
+    pub(in crate::member) fn raise_quota_alarm(&mut self) {
+        if self.own_alarm.is_asked || self.has_own_alarm() {
+            return;
+        }
+        log::error!(
+            "the store has reached its quota of {} bytes, puts are refused (NOSPACE): `solder compaction REVISION`, then \
+             `solder defrag`, then `solder alarm disarm`; or raise --quota-backend-bytes",
+            self.figures.quota_bytes
+        );
+        (self.own_alarm.is_asked, self.own_alarm.is_for_room) = (true, false);
+        self.raise_alarm(self.me(), AlarmKind::NoSpace);
+    }
+
+    pub(super) fn raise_alarm(&mut self, member: NodeId, kind: AlarmKind) {
+        self.propose_own(&Command::Alarm(AlarmRequest { action: AlarmAction::Activate, member, kind }));
+    }
+
+    /// Adopts an alarm that was raised before this member restarted. The cause (quota or full disk) is not stored. If
+    /// the store is well below its quota, the cause was a full disk, and this member clears the alarm once it has free
+    /// space.
+    pub(in crate::member) fn take_over_alarm(&mut self) {
+        self.own_alarm.is_for_room |= self.has_own_alarm() && !self.quota.is_nearly_used_up();
+    }
+
+    pub(super) fn heed_alarms(&mut self, report: &mut AppliedReport) {
+        if let Some(alarms) = report.alarms.take() {
+            let before = std::mem::replace(&mut self.alarms, alarms);
+            self.heed_corruption(&before);
+            self.tell_of_alarms(&before);
+            let is_of_before =
+                self.positions.applied < self.positions.replay_until || report.leases_anew.is_some();
+            if is_of_before {
+                self.take_over_alarm();
+            }
+            self.own_alarm.is_asked = false;
+            self.tend_alarms();
+        }
+    }
+
+    fn tell_of_alarms(&self, before: &[(NodeId, AlarmKind)]) {
+        for alarm in self.alarms.iter().filter(|alarm| !before.contains(alarm)) {
+            log::warn!("{}", self.explain(*alarm));
+        }
+        for (member, kind) in before.iter().filter(|alarm| !self.alarms.contains(alarm)) {
+            log::info!("the alarm {} of {} is lifted", name(*kind), self.who(*member));
+        }
+    }
+
+    /// The active alarms, including those that the leader cannot commit because full disks block all writes.
+    pub(in crate::member) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
+        let node = self.replica.node();
+        let blocking = node.overfilled().into_iter().filter(|_| node.is_blocked_by_full_disk());
+        let blocking =
+            blocking.map(|id| (id, AlarmKind::NoSpace)).filter(|alarm| !self.alarms.contains(alarm));
+        self.alarms.iter().copied().chain(blocking).collect()
+    }
+
+    pub(super) fn explain(&self, (member, kind): (NodeId, AlarmKind)) -> Condition {
+        let alarm = format!("alarm {} of {}", name(kind), self.who(member));
+        let condition = match kind {
+            AlarmKind::NoSpace => {
+                let rejected = if self.replica.node().is_blocked_by_full_disk() { "all writes" } else { "puts" };
+                let remove = if self.has_others() { format!(". `solder member remove {member}` lifts it too") } else { String::new() };
+                let fix = format!(
+                    "if its disk is full, free some space, and the alarm is lifted by itself. If its store has reached the quota, run \
+                     `solder compaction REVISION`, `solder defrag` and `solder alarm disarm`{remove}"
+                );
+                ALARM_NOSPACE.with(format!("{alarm}: {rejected} are refused by all members"), fix)
+            }
+            AlarmKind::Corrupt if member == NodeId(0) => {
+                let fix = "compare the members by `solder endpoint hashkv --cluster` and decide whose data to keep. Remove the others, let \
+                           them join again with empty data directories, then run `solder alarm disarm`";
+                return ALARM_CORRUPT.with(format!("{alarm}: writes are refused"), fix);
+            }
+            AlarmKind::Corrupt => ALARM_CORRUPT.with(
+                format!("{alarm}: its data differs from the other members' data, and writes are refused"),
+                format!("`solder member remove {member}` lifts it; clear that board's whole data directory, and {}", self.way_back()),
+            ),
+        };
+        self.about(member, condition)
+    }
+
+    pub(super) fn who(&self, member: NodeId) -> String {
+        let name = match self.member_table.row(member) {
+            // This member may not have published its name yet.
+            _ if member == self.me() => &self.options.name,
+            row => row.map_or("", |row| &row.name),
+        };
+        match name {
+            _ if member == NodeId(0) => "the members together".to_owned(),
+            "" => format!("member {member}"),
+            name => format!("member {member} ({name})"),
+        }
+    }
+
+    pub(in crate::member) fn has_alarm(&self, kind: AlarmKind) -> bool {
+        self.alarms.iter().any(|(_, raised)| *raised == kind)
+    }
+
+    fn has_own_alarm(&self) -> bool {
+        self.alarms.contains(&(self.me(), AlarmKind::NoSpace))
+    }
+}
+
+fn name(kind: AlarmKind) -> &'static str {
+    match kind {
+        AlarmKind::NoSpace => "NOSPACE",
+        AlarmKind::Corrupt => "CORRUPT",
+    }
+}

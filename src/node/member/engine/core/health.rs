@@ -1,0 +1,176 @@
+//! Decides whether this member's data is up to date, and collects its conditions (problems reported to operators).
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use solder_base::types::{NodeId, notes::NO_LEADER, scaled};
+use solder_client::rpc::{Condition, conditions};
+use solder_core::autopilot::span;
+
+use super::{Core, is_due};
+
+/// A follower that applies none of the committed entries for this long is stalled. A healthy SD card pauses for a few seconds at most.
+const STALLED_AFTER: Duration = Duration::from_secs(15);
+
+/// A good SD card syncs in under 20 ms.
+const SLOW_SYNC: Duration = Duration::from_millis(250);
+
+/// The disk counts as slow once slow syncs outnumber fast ones by this much. Every SD card pauses occasionally, so a
+/// single slow sync is ignored.
+const SLOW_SCORE: u32 = 4;
+
+/// An idle board does not sync, so its last measurement expires.
+const SLOW_FOR: Duration = Duration::from_secs(600);
+
+/// A board of the old cluster tries to connect every two seconds.
+const FORMER_PEER_FOR: Duration = Duration::from_secs(15);
+const FORMER_PEERS_MAX: usize = 16;
+
+#[derive(Default)]
+pub(in crate::member) struct Health {
+    /// Conditions that other components have reported, by code.
+    pub(in crate::member) reported: BTreeMap<String, Condition>,
+    /// The stall detector: the applied index or the number of records received, and since when the member has been
+    /// waiting for that value to advance. `None` unless the member has a leader and is behind or receiving a store.
+    waiting: Option<(u64, Instant)>,
+    is_stalled: bool,
+    slow_score: u32,
+    last_slow_sync: Option<(Instant, Duration)>,
+    /// A member that has been recovered into another cluster.
+    pub(super) left: Option<NodeId>,
+    /// Boards of the cluster that this one was recovered from: when each last connected, and whether it had a leader.
+    former_peers: BTreeMap<IpAddr, (Instant, bool)>,
+}
+
+impl Health {
+    pub(super) fn record_sync(&mut self, took: Duration) {
+        if took < SLOW_SYNC {
+            self.slow_score = self.slow_score.saturating_sub(1);
+        } else {
+            self.slow_score = (self.slow_score + 1).min(2 * SLOW_SCORE);
+            self.last_slow_sync = Some((Instant::now(), took));
+        }
+    }
+
+    fn slow_disk(&self) -> Option<Condition> {
+        let (_, took) =
+            self.last_slow_sync.filter(|(at, _)| self.slow_score >= SLOW_SCORE && at.elapsed() < SLOW_FOR)?;
+        let details = format!("the disk is slow, and a sync takes {} ms", took.as_millis());
+        let fix = "stop other programs that write to it, or replace the SD card";
+        Some(conditions::DISK_SLOW.with(details, fix))
+    }
+
+    fn former_peer(&self) -> Option<Condition> {
+        let (address, (_, has_leader)) =
+            self.former_peers.iter().max_by_key(|(_, (_, has_leader))| *has_leader)?;
+        let fix =
+            "run `solder invite` here, then `sudo solder join --fresh` on each board of the old cluster";
+        Some(if *has_leader {
+            let details = format!(
+                "the cluster is split. The old cluster is running again at {address}, and both sides accept writes"
+            );
+            conditions::CLUSTER_SPLIT.with(details, format!("to keep this side's data, {fix}"))
+        } else {
+            conditions::OLD_BOARD_ONLINE.with(format!("a board of the old cluster is back at {address}"), fix)
+        })
+    }
+}
+
+impl Core {
+    /// Tells whether this member receives and applies the cluster's changes. Knowing a leader is not enough, because heartbeats also
+    /// reach a member that gets no entries. Everything that must not act on stale data uses this definition.
+    pub(in crate::member) fn is_current(&self) -> bool {
+        let node = self.replica.node();
+        let is_stale =
+            !self.quota.has_room() || self.health.is_stalled || node.is_catching_up() || node.is_old();
+        self.is_leader() || self.leader().is_some() && !is_stale
+    }
+
+    /// Called at each tick.
+    pub(super) fn check_health(&mut self, now: Instant) {
+        let (applied, node, health) = (self.positions.applied, self.replica.node(), &mut self.health);
+        let behind = (applied < node.heard_commit() && !node.is_catching_up()).then_some(applied.0);
+        let at = self.transfers.received().or(behind).filter(|_| node.leader().is_some());
+        health.waiting = at.map(|at| health.waiting.filter(|(last, _)| *last == at).unwrap_or((at, now)));
+        health.is_stalled =
+            health.waiting.is_some_and(|(_, since)| is_due(Some(since), scaled(STALLED_AFTER), now));
+        health.former_peers.retain(|_, (at, _)| !is_due(Some(*at), FORMER_PEER_FOR, now));
+    }
+
+    pub(super) fn record_left(&mut self, id: NodeId) {
+        if self.health.left.replace(id).is_none() {
+            self.departure().iter().for_each(|condition| log::error!("{condition}"));
+        }
+    }
+
+    pub(super) fn record_former_peer(&mut self, address: IpAddr, has_leader: bool) {
+        let peers = &mut self.health.former_peers;
+        if peers.len() >= FORMER_PEERS_MAX {
+            peers.pop_first();
+        }
+        let before = peers.insert(address, (Instant::now(), has_leader));
+        if before.is_none_or(|(_, had_leader)| has_leader && !had_leader) {
+            self.health.former_peer().iter().for_each(|condition| log::error!("{condition}"));
+        }
+    }
+
+    /// Reports that a member of this cluster was recovered into a new one.
+    pub(in crate::member) fn departure(&self) -> Option<Condition> {
+        let name = self.name_of(self.health.left.filter(|id| self.membership().contains(*id))?);
+        let rejoin = if self.member_table.goes_by_keys() {
+            format!(
+                "run `solder invite` on {name}, then `sudo solder join --fresh` on each board of this cluster"
+            )
+        } else {
+            format!(
+                "on {name}, add each board with `solder member add`, and start it with an empty data directory"
+            )
+        };
+        Some(if self.leader().is_none() {
+            let details = format!(
+                "{NO_LEADER}: this cluster was replaced. {name} was recovered, and continues without this board"
+            );
+            conditions::CLUSTER_REPLACED.with(details, rejoin)
+        } else {
+            let details = format!(
+                "the cluster is split. {name} was recovered into a new cluster, and both sides accept writes"
+            );
+            let fix = format!(
+                "to keep the data of {name}, {rejoin}. To keep this side's data, run `solder member remove {name}`, and let {name} join again"
+            );
+            conditions::CLUSTER_SPLIT.with(details, fix)
+        })
+    }
+
+    pub(in crate::member) fn stall(&self) -> Option<Condition> {
+        let (_, since) = self.health.waiting.filter(|_| self.health.is_stalled && self.quota.has_room())?;
+        let details =
+            format!("this board has not applied the cluster's changes for {}", span(since.elapsed()));
+        Some(conditions::BOARD_STALLED.with(details, "check its disk and its log: `journalctl -u solder`"))
+    }
+
+    pub(in crate::member) fn about(&self, id: NodeId, condition: Condition) -> Condition {
+        condition.about_board(id, self.name_of(id))
+    }
+
+    /// All conditions that do not depend on the connections to the voters.
+    pub(in crate::member) fn conditions(&self) -> Vec<Condition> {
+        let own =
+            [self.own_lack(), self.stall(), self.health.slow_disk(), self.starting(), self.old_storage()];
+        let own = own.into_iter().flatten().chain(self.health.reported.values().cloned());
+        let mut all: Vec<Condition> =
+            self.active_alarms().into_iter().map(|alarm| self.explain(alarm)).collect();
+        all.extend(self.spared.iter().map(|id| self.without(*id)));
+        all.extend(own.map(|condition| self.about(self.me(), condition)));
+        all.extend(self.departure().filter(|_| self.leader().is_some()));
+        all.extend(self.health.former_peer().into_iter().chain(self.founding_advice()));
+        all.extend(self.link_conditions().into_iter().chain(self.transfer_conditions()));
+        if self.is_leader() && self.has_others() {
+            all.extend(self.advice.suggest(self.options.heartbeat, self.options.election));
+        }
+        all
+    }
+}

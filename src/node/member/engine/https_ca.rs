@@ -1,0 +1,53 @@
+//! Decodes the rows that members use to agree on a new HTTPS CA. See `trust::https_ca` for the protocol.
+
+use serde::{Deserialize, Serialize};
+use solder_base::types::{Bytes, NodeId, from_hex};
+
+use crate::member::threads::access_feed::StoredAccess;
+
+/// The name prefix of these rows.
+pub(in crate::member) const ROW: &str = "~ca";
+
+/// The row `~ca`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::member) struct Row {
+    pub(in crate::member) cluster: String,
+    /// A random number that identifies a pending request for a new CA. Empty if there is no request.
+    #[serde(default)]
+    pub(in crate::member) wanted: String,
+    /// The current CA certificate as hex-encoded DER. Empty if the members' CA also signs the HTTPS certificates.
+    #[serde(default)]
+    pub(in crate::member) certificate: String,
+}
+
+/// The decoded state of all `~ca` rows.
+#[derive(Clone, Debug, Default)]
+pub(in crate::member) struct HttpsCa {
+    pub(in crate::member) row: Row,
+    pub(in crate::member) certificate: Bytes,
+    /// For each member id, the request number (`Row::wanted`) that the member has agreed to.
+    agreed: Vec<(String, Bytes)>,
+}
+
+impl HttpsCa {
+    /// Ignores a `~ca` row that was copied along with another cluster's data.
+    pub(in crate::member) fn read(rows: &[StoredAccess], ours: &[String]) -> HttpsCa {
+        let row = rows
+            .iter()
+            .find(|row| row.name == ROW)
+            .and_then(|row| serde_json::from_slice::<Row>(&row.value).ok());
+        let row = row.filter(|row| ours.contains(&row.cluster)).unwrap_or_default();
+        let digits = row.certificate.as_bytes().chunks(2);
+        let certificate: Option<Vec<u8>> =
+            digits.map(|pair| from_hex::<1>(str::from_utf8(pair).ok()?).map(|[byte]| byte)).collect();
+        let agreed = rows.iter().filter_map(|row| {
+            Some((row.name.strip_prefix(ROW)?.strip_prefix('.')?.to_owned(), row.value.clone()))
+        });
+        HttpsCa { certificate: certificate.unwrap_or_default().into(), agreed: agreed.collect(), row }
+    }
+
+    pub(in crate::member) fn has_agreed(&self, member: NodeId) -> bool {
+        let member = member.to_string();
+        self.agreed.iter().any(|(id, wanted)| *id == member && wanted[..] == *self.row.wanted.as_bytes())
+    }
+}

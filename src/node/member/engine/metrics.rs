@@ -1,0 +1,40 @@
+//! A member's counters and measurements, for metrics and status. The `api` module assigns the metric names.
+
+use solder_base::types::{Histogram, Revision};
+
+#[derive(Clone, Debug, Default)]
+pub struct Figures {
+    pub has_leader: bool,
+    pub is_leader: bool,
+    pub leader_changes: u64,
+    /// Raft's commit index.
+    pub proposals_committed: u64,
+    /// Entries applied since the start.
+    pub proposals_applied: u64,
+    /// Requests in progress.
+    pub proposals_pending: u64,
+    pub proposals_failed: u64,
+    pub slow_applies: u64,
+    pub slow_requests: u64,
+    /// The time to write and sync each WAL batch.
+    pub log_syncs: DiskTimes,
+    /// The time of each transaction that flushes pending changes to the database.
+    pub flushes: DiskTimes,
+    pub watchers: u64,
+    /// Watchers that are behind: some events have not been sent to them yet.
+    pub slow_watchers: u64,
+    pub watch_streams: u64,
+    /// Changes that are held in memory for watchers that have not taken them yet.
+    pub pending_events: u64,
+    pub revision: Revision,
+    pub compacted: Revision,
+    /// The size of the database file.
+    pub db_file_bytes: u64,
+    /// Pages of the file that are in use, as of the last flush.
+    pub db_used_bytes: u64,
+    pub pending_bytes: u64,
+    pub quota_bytes: u64,
+}
+
+/// etcd's buckets: 1 ms to 8.192 s.
+pub type DiskTimes = Histogram<1000, 14>;

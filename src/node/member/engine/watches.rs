@@ -1,0 +1,162 @@
+//! Drives the watch hub from the event loop, and wakes the tasks that are waiting for watch messages.
+
+use std::{
+    cell::OnceCell,
+    ops::Deref,
+    rc::Rc,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use solder_base::{
+    budget::Share,
+    types::{Bytes, KeyRev, Revision},
+};
+use solder_core::{
+    store::RevRecord,
+    watch::{Event, Hub, Message, News as HubNews, Options, Scan, Slice, StreamId},
+};
+
+use crate::member::threads::watch_feed::{Found, News, Scanned};
+
+/// One change.
+pub struct WatchEvent {
+    pub record: RevRecord,
+    /// The previous value, if a watcher of this event asked for it and there was one.
+    pub prev: Option<RevRecord>,
+    /// A cache that lets the caller encode the event once for all watchers. Index 0 is without `prev_kv`, and index 1
+    /// is with it.
+    pub encoded: [OnceCell<Box<[u8]>>; 2],
+    /// The memory reserved for the large message that contains this event.
+    share: OnceCell<Rc<Share>>,
+}
+
+impl WatchEvent {
+    pub fn new(record: RevRecord, prev: Option<RevRecord>) -> WatchEvent {
+        WatchEvent { record, prev, encoded: Default::default(), share: OnceCell::new() }
+    }
+}
+
+/// A change that all of its watchers share.
+#[derive(Clone, derive_more::From)]
+#[from(WatchEvent)]
+pub struct SharedEvent(Rc<WatchEvent>);
+
+impl SharedEvent {
+    /// Returns whether a watcher has already reserved memory for this event.
+    pub(in crate::member) fn has_share(&self) -> bool {
+        self.share.get().is_some()
+    }
+
+    #[cfg(feature = "grpc")]
+    pub fn share(&self) -> Option<Rc<Share>> {
+        self.share.get().cloned()
+    }
+
+    /// Attaches a memory reservation to the event. It is released once the event has been sent to its last watcher.
+    pub(in crate::member) fn keep(&self, share: &Rc<Share>) {
+        let _ = self.share.set(share.clone());
+    }
+}
+
+impl Deref for SharedEvent {
+    type Target = WatchEvent;
+
+    fn deref(&self) -> &WatchEvent {
+        &self.0
+    }
+}
+
+impl Event for SharedEvent {
+    fn rev(&self) -> KeyRev {
+        self.record.rev
+    }
+
+    fn key(&self) -> &Bytes {
+        &self.record.key
+    }
+
+    fn is_delete(&self) -> bool {
+        self.record.tombstone
+    }
+
+    /// Excludes the encoded form, which takes about the same amount again.
+    fn weight_bytes(&self) -> u64 {
+        self.record.weight_bytes() + self.prev.as_ref().map_or(0, RevRecord::weight_bytes)
+    }
+}
+
+/// The next message of a watch stream.
+pub type WatchMessage = Message<SharedEvent>;
+
+pub type WatchNews = HubNews<SharedEvent>;
+
+/// The watch hub and the wakers of its waiting tasks.
+pub(in crate::member) struct Watches {
+    pub(in crate::member) hub: Hub<SharedEvent>,
+    /// Indexed by stream.
+    wakers: Vec<Option<Waker>>,
+}
+
+impl Watches {
+    pub(in crate::member) fn new(revision: Revision, compacted: Revision) -> Watches {
+        Watches { hub: Hub::new(Options::default(), revision, compacted), wakers: Vec::new() }
+    }
+
+    pub(in crate::member) fn applied(&mut self, news: News, revision: Revision, compacted: Revision) {
+        self.hub.publish(shared(news.events), news.told, revision);
+        if compacted > self.hub.compacted() {
+            self.hub.compact(compacted);
+        }
+    }
+
+    pub(in crate::member) fn scanned(&mut self, scanned: Scanned) {
+        let slice = scanned.map(|(events, next)| Slice { events: shared(events), next });
+        self.hub.scanned(slice);
+    }
+
+    /// Called at the end of a turn: wakes the streams that have a message, and returns the next scan for the store.
+    pub(in crate::member) fn turn(&mut self, now: Duration) -> Option<Scan> {
+        self.hub.advance(now);
+        for stream in self.hub.woken() {
+            let waker = self.wakers.get_mut(stream.0 as usize).and_then(Option::take);
+            waker.into_iter().for_each(Waker::wake);
+        }
+        self.hub.scan()
+    }
+
+    /// Wakes all tasks, so that they can check whether they should stop waiting.
+    pub(in crate::member) fn wake_all(&mut self) {
+        self.wakers.iter_mut().filter_map(Option::take).for_each(Waker::wake);
+    }
+
+    pub(in crate::member) fn poll(&mut self, stream: StreamId, context: &mut Context<'_>) -> Poll<()> {
+        if self.hub.is_ready(stream) {
+            return Poll::Ready(());
+        }
+        let place = stream.0 as usize;
+        if self.wakers.len() <= place {
+            self.wakers.resize(place + 1, None);
+        }
+        match &mut self.wakers[place] {
+            Some(known) => known.clone_from(context.waker()),
+            none => *none = Some(context.waker().clone()),
+        }
+        Poll::Pending
+    }
+
+    /// Records that the stream's task is no longer waiting for a message.
+    pub(in crate::member) fn rest(&mut self, stream: StreamId) {
+        self.hub.rest(stream);
+        if let Some(waker) = self.wakers.get_mut(stream.0 as usize) {
+            *waker = None;
+        }
+    }
+}
+
+fn shared(events: Vec<Found>) -> Vec<SharedEvent> {
+    events
+        .into_iter()
+        .map(|Found { record, prev }| SharedEvent::from(WatchEvent::new(record, prev)))
+        .collect()
+}

@@ -1,0 +1,182 @@
+//! Replaces a dead board. `--replace attic` gives the new board that member's name, and with it its devices, commands
+//! and wires.
+//!
+//! ```text
+//!   no data --joins--> a member named attic, or attic-4455 if attic exists
+//!                        |
+//!                        +-- no other member is named attic -----------> takes the name
+//!                        +-- attic has been unreachable long enough ---> removes attic, then takes the name
+//!                        '-- the leader can reach attic ---------------> keeps its own name and logs a warning
+//! ```
+//!
+//! - Removing an unreachable member never costs the quorum. Only the leader knows whether a member is reachable. The
+//!   new board asks it with an ordinary client request, so the other members may run older versions.
+//! - `member.toml` records the pending replacement from the first start until one of these outcomes. So the power may
+//!   fail at any point, and the setting has no effect on a member that already has data.
+
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use solder_base::{
+    signal::within,
+    types::{Error, NodeId},
+};
+use solder_client::rpc::conditions::NOT_REPLACED;
+use solder_core::autopilot::{Contact, span};
+
+use crate::member::engine::handle::Member;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// How long the old board must be unreachable. A reboot takes less. If autopilot replaces voters sooner, its shorter
+/// delay is used.
+const AWAY_MIN: Duration = Duration::from_secs(60);
+
+/// How long the old board must stay reachable to count as alive. A dead board still appears reachable for a moment.
+const THERE_MIN: Duration = Duration::from_secs(10);
+
+/// The old board's reachability as the leader last reported it, and when this board first saw that state.
+struct Seen {
+    contact: Contact,
+    since: Instant,
+}
+
+enum Step {
+    Wait(String),
+    /// The name is free, or autopilot will free it. `was_free` means that no member had it when this board joined.
+    TakeName {
+        was_free: bool,
+    },
+    /// The board keeps its current name, for this reason.
+    KeepName(String),
+}
+
+impl Member {
+    /// Returns the name of the member to replace, while the replacement is pending.
+    pub fn replaces(&self) -> Option<String> {
+        self.engine.written(|identity| identity.replaces.clone())
+    }
+
+    /// Runs a pending replacement until it succeeds or is abandoned. Returns immediately if none is pending. Calls
+    /// `says` with a description of what the board is waiting for.
+    pub async fn replace(&self, says: impl Fn(&str)) {
+        let mut seen = Seen::new(Contact::Awaited);
+        if let Some(name) = self.replaces() {
+            log::info!("this board has joined as {}, to take the place of {name}", self.name());
+        }
+        while let Some(name) = self.replaces() {
+            match self.next_step(&name, &mut seen).await {
+                Ok(Step::TakeName { was_free }) => self.take_name(&name, was_free).await,
+                Ok(Step::KeepName(why)) => self.keep_name(&name, &why),
+                Ok(Step::Wait(why)) => self.wait(&says, &why).await,
+                Err(error) => {
+                    seen = Seen::new(Contact::Awaited);
+                    self.wait(&says, &format!("{name} cannot be replaced yet: {error}")).await;
+                }
+            }
+        }
+    }
+
+    async fn wait(&self, says: impl Fn(&str), why: &str) {
+        says(why);
+        Timer::after(LOOK_EVERY).await;
+    }
+
+    /// Decides the next step, and removes the old member if it has been unreachable for long enough.
+    async fn next_step(&self, name: &str, seen: &mut Seen) -> Result<Step, Error> {
+        let members = self.members(true).await?;
+        let Some(other) = members.iter().find(|member| member.name == name && member.id != self.id()) else {
+            return Ok(Step::TakeName { was_free: self.name() == name });
+        };
+        if self.is_same_board(other.id) {
+            // The other member is this board from before it lost its data. Autopilot removes it.
+            return Ok(Step::TakeName { was_free: false });
+        }
+        let roles = self.roles().await?;
+        if roles.is_empty() {
+            return Ok(Step::KeepName(
+                "the operators of this cluster choose its voters, and remove members".to_owned(),
+            ));
+        }
+        let told = roles.iter().find(|role| role.id == other.id);
+        seen.note(told.map_or(Contact::Awaited, |role| role.contact));
+        let time = seen.since.elapsed();
+        let away_min = match self.engine.look(|core| core.member_table.cluster.replace_after_s) {
+            0 => AWAY_MIN,
+            seconds => Duration::from_secs(seconds.into()).min(AWAY_MIN),
+        };
+        Ok(match seen.contact {
+            Contact::Lost if time >= away_min => {
+                let id = other.id;
+                self.member_remove(id).await?;
+                log::info!("{name}, member {id}, was removed: this board takes its place and name");
+                Step::TakeName { was_free: false }
+            }
+            Contact::Lost => Step::Wait(format!(
+                "{name} is away: this board takes its place in {}",
+                span(away_min.saturating_sub(time) + Duration::from_secs(1))
+            )),
+            Contact::There if time >= THERE_MIN => {
+                Step::KeepName(format!("{name} runs, and the leader reaches it"))
+            }
+            Contact::There => {
+                Step::Wait(format!("the leader still reaches {name}, which this board is to replace"))
+            }
+            Contact::Awaited => {
+                Step::Wait(format!("the leader was just elected, and has to find out whether {name} is away"))
+            }
+        })
+    }
+
+    fn is_same_board(&self, id: NodeId) -> bool {
+        self.engine.look(|core| {
+            let board =
+                |id| core.member_table.row(id).map(|row| &row.board).filter(|board| !board.is_empty());
+            board(id).is_some_and(|other| board(core.me()) == Some(other))
+        })
+    }
+
+    async fn take_name(&self, name: &str, was_free: bool) {
+        let written = self.engine.rewrite(|identity| {
+            // The operator chose this name, so it no longer follows the host name.
+            (identity.name, identity.host_name, identity.replaces) = (name.to_owned(), None, None);
+        });
+        if let Err(error) = written {
+            log::warn!("cannot save this board's new name: {error}");
+        }
+        if was_free {
+            let details = format!(
+                "no member was called {name}, so --replace has replaced none: this board has that name now"
+            );
+            self.warn(NOT_REPLACED.with(details, ""));
+        }
+        self.engine.look(|core| core.publish_name(name.to_owned()));
+        let is_known = self.engine.until(|core| core.own_row().is_some_and(|row| row.name == name));
+        // Without a leader it is published later.
+        within(self.engine.request_timeout(), is_known).await;
+    }
+
+    fn keep_name(&self, name: &str, why: &str) {
+        if let Err(error) = self.engine.rewrite(|identity| identity.replaces = None) {
+            log::warn!("this board tries again to replace {name} at its next start: {error}");
+        }
+        let details =
+            format!("{name} is not replaced: {why}. This board has joined beside it, as {}", self.name());
+        let fix = format!(
+            "to replace it anyway, stop {name}, run `solder member remove {name}`, and start this board with --name={name}"
+        );
+        self.warn(NOT_REPLACED.with(details, fix));
+    }
+}
+
+impl Seen {
+    fn new(contact: Contact) -> Seen {
+        Seen { contact, since: Instant::now() }
+    }
+
+    fn note(&mut self, contact: Contact) {
+        if self.contact != contact {
+            *self = Seen::new(contact);
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! A lease that is kept alive while this process runs. Components of this board attach their keys to it.
+
+use std::time::{Duration, Instant};
+
+use solder_base::{
+    signal::{Job, finished},
+    types::{Error, LeaseId},
+};
+
+use crate::member::Cluster;
+
+/// The delay before a retry after a failure.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Tracks the lease and its next renewal. It has no background task: the owner calls `start` when a renewal is due.
+pub struct OwnLease {
+    cluster: Cluster,
+    ttl: Duration,
+    id: Option<LeaseId>,
+    due: Instant,
+    job: Option<Job<Result<LeaseId, Error>>>,
+}
+
+/// The result of an attempt to grant or renew the lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseNews {
+    /// A new lease was granted. It has no keys yet.
+    New,
+    Renewed,
+    Failed,
+}
+
+impl OwnLease {
+    /// The lease's keys expire `ttl` after this board goes offline.
+    pub fn new(cluster: Cluster, ttl: Duration) -> OwnLease {
+        OwnLease { cluster, ttl, id: None, due: Instant::now(), job: None }
+    }
+
+    pub fn id(&self) -> Option<LeaseId> {
+        self.id
+    }
+
+    /// Starts granting or renewing the lease if that is due. The attempt fails if there is no leader.
+    pub fn start(&mut self) {
+        if self.job.is_none() && Instant::now() >= self.due {
+            let (cluster, id, ttl) = (self.cluster.clone(), self.id, self.ttl);
+            self.job = Some(Box::pin(async move { cluster.keep_lease(id, ttl).await }));
+        }
+    }
+
+    /// When to call `start` next. Returns `None` while an attempt is in progress.
+    pub fn due(&self) -> Option<Instant> {
+        self.job.is_none().then_some(self.due)
+    }
+
+    /// Makes the next attempt due immediately. Call this when the cluster has a leader again.
+    pub fn hurry(&mut self) {
+        self.due = Instant::now();
+    }
+
+    /// Waits for the result of the attempt that `start` began. Cancel-safe.
+    pub async fn news(&mut self) -> LeaseNews {
+        let result = finished(&mut self.job).await;
+        match result {
+            Ok(id) => {
+                self.due = Instant::now() + self.ttl / 3;
+                if self.id.replace(id) == Some(id) { LeaseNews::Renewed } else { LeaseNews::New }
+            }
+            Err(error) => {
+                log::debug!("the lease of this board is renewed later: {error}");
+                self.failed(&error);
+                LeaseNews::Failed
+            }
+        }
+    }
+
+    /// Schedules a retry after a failed renewal or a failed write of the lease's keys.
+    pub fn failed(&mut self, error: &Error) {
+        if *error == Error::LeaseNotFound {
+            self.id = None;
+        }
+        self.due = Instant::now() + RETRY;
+    }
+}

@@ -1,0 +1,77 @@
+//! Lets a local client prove that it can write to this board's data directory, which only root and the service can.
+//! This proof allows resetting a lost root password.
+//!
+//! ```text
+//!   client   writes 32 random hex digits to DATA/console, and sends them with its request
+//!   member   compares them and deletes the file, so the digits are valid for one request
+//! ```
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, Read as _, Write as _},
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown},
+    path::Path,
+};
+
+use solder_base::types::hex;
+
+use crate::member::{
+    board::{data_dir::unless_missing, secret::draw},
+    engine::handle::Member,
+};
+
+const FILE: &str = "console";
+
+const BYTES: usize = 32;
+
+/// The `Authorization` header scheme that carries the digits.
+pub const SCHEME: &str = "Console";
+
+impl Member {
+    /// Returns whether `digits` match the file in the data directory. On a match, the file is deleted.
+    pub async fn is_from_console(&self, digits: &[u8]) -> bool {
+        let (path, digits) = (self.engine.options.data_dir.join(FILE), digits.to_vec());
+        smol::unblock(move || {
+            let mut known = Vec::new();
+            let read = File::open(&path).and_then(|file| file.take(BYTES as u64 + 1).read_to_end(&mut known));
+            read.is_ok() && known.len() == BYTES && known == digits && fs::remove_file(&path).is_ok()
+        })
+        .await
+    }
+}
+
+/// Writes new digits to a file that only the data directory's owner can read, and returns them. Fails if this user
+/// lacks permission.
+pub fn prove(data_dir: &Path) -> io::Result<String> {
+    let owner = fs::metadata(data_dir)?;
+    let path = data_dir.join(FILE);
+    // A leftover file may have different permissions.
+    unless_missing(fs::remove_file(&path))?;
+    let digits = hex(draw());
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+    file.write_all(digits.as_bytes())?;
+    // Use the descriptor, not the path. The service could swap in a symlink, and root would then chown its target.
+    fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
+    Ok(digits)
+}
+
+/// Removes the digits if no member has used them.
+pub fn withdraw(data_dir: &Path) {
+    let _ = fs::remove_file(data_dir.join(FILE));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_digits_are_new_each_time() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let first = prove(dir.path()).expect("it is ours");
+        let second = prove(dir.path()).expect("it is ours");
+        assert!(first.len() == BYTES && first != second);
+        assert_eq!(fs::read_to_string(dir.path().join(FILE)).expect("it is there"), second);
+        withdraw(dir.path());
+        assert!(!dir.path().join(FILE).exists());
+    }
+}

@@ -1,0 +1,91 @@
+//! Reports whether this member's data is up to date, and the conditions (problems) of this member and the whole
+//! cluster.
+//!
+//! Conditions travel over the peer connections, so they reach `solder status` even if boards serve clients only on loopback. They are
+//! collected on request. An idle cluster sends nothing.
+
+use std::time::Duration;
+
+use solder_base::{
+    logging::with_names,
+    signal::{join_all, within},
+    types::NodeId,
+};
+use solder_client::rpc::{Condition, conditions::Code};
+use solder_core::replica::{Question, Reply};
+
+use crate::member::engine::handle::Member;
+
+/// The leader must respond within a second, so it does not wait longer than this for each member.
+const COLLECT_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// Keeps the leader's response far below the size of a frame.
+const CONDITIONS_MAX: usize = 500;
+
+impl Member {
+    /// Tells whether this member receives and applies the cluster's changes.
+    pub fn is_current(&self) -> bool {
+        self.engine.look(|core| core.is_current())
+    }
+
+    /// Adds a condition of this board, or replaces the one with the same code.
+    pub fn report(&self, condition: Condition) {
+        self.engine.look(|core| core.health.reported.insert(condition.code.clone(), condition));
+    }
+
+    /// Reports a condition, and logs it.
+    pub fn warn(&self, condition: Condition) {
+        log::warn!("{condition}");
+        self.report(condition);
+    }
+
+    pub fn clear(&self, code: Code) {
+        self.engine.look(|core| core.health.reported.retain(|_, condition| !condition.is(code)));
+    }
+
+    /// The conditions that this member knows of locally.
+    pub fn conditions(&self) -> Vec<Condition> {
+        let voters = self.why_no_leader().or_else(|| self.missing_voters());
+        let named = |mut condition: Condition| {
+            (condition.details, condition.fix) = (with_names(condition.details), with_names(condition.fix));
+            condition
+        };
+        voters.into_iter().chain(self.engine.look(|core| core.conditions())).map(named).collect()
+    }
+
+    /// This member's conditions, followed by those of all members that the leader reaches. The list may have duplicates.
+    pub async fn cluster_conditions(&self) -> Vec<Condition> {
+        let others = match self.engine.look(|core| core.leader()) {
+            Some(leader) if leader != self.id() => self.conditions_of(leader, true).await,
+            _ => self.collect_from_followers().await,
+        };
+        [self.conditions(), others].concat()
+    }
+
+    pub(super) async fn reply_with_conditions(&self, of_all: bool) -> Reply {
+        let mut all = self.conditions();
+        if of_all {
+            all.extend(self.collect_from_followers().await);
+        }
+        all.truncate(CONDITIONS_MAX);
+        Reply::Conditions(serde_json::to_string(&all).expect("conditions are text"))
+    }
+
+    /// Returns nothing unless this member leads.
+    async fn collect_from_followers(&self) -> Vec<Condition> {
+        let online: Vec<NodeId> = self
+            .engine
+            .look(|core| core.membership().members().filter(|id| core.replica.node().hears(*id)).collect());
+        let replies =
+            join_all(online.into_iter().map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, false))))
+                .await;
+        replies.into_iter().flatten().flatten().collect()
+    }
+
+    async fn conditions_of(&self, id: NodeId, of_all: bool) -> Vec<Condition> {
+        match self.engine.ask_of(id, Question::Conditions { of_all }).await {
+            Some(Reply::Conditions(json)) => serde_json::from_str(&json).unwrap_or_default(),
+            _ => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Rewrites clients' commands so that they do not touch the cluster's own keys (see `types::private`).
+//!
+//! ```text
+//!   delete \0 to \0    ->  txn: delete \0 to /_solder/, delete /_solder0 to \0       the two results are merged
+//! ```
+//!
+//! A command is rewritten before it is proposed, so members of every version apply the same command. Ranges that a
+//! transaction reads are not rewritten. Hidden keys are filtered out when the results are read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use solder_base::types::{
+    Command, Compare, CompareResult, CompareValue, DeleteOutcome, DeleteRangeRequest, Error, KeyRange,
+    LeaseId, Outcome, PRIVATE, RangeAt, RangeRequest, Seen, TxnOp, TxnOutcome, TxnPart, TxnRequest,
+    is_private,
+};
+use solder_core::store::RangeCursor;
+
+use super::range::RangeReader;
+use crate::member::{
+    engine::handle::{Applied, Member},
+    threads::store_thread::StoreThread,
+};
+
+/// The maximum number of attempts to propose a transaction. When a compared range is split in two, the rewritten
+/// comparison can depend on which part has keys. If that changes concurrently, the transaction is rewritten and
+/// retried.
+const TRIES: usize = 20;
+
+/// Whether each range is empty.
+type Empty = BTreeMap<KeyRange, bool>;
+
+impl Member {
+    /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never `Refused`, because a
+    /// rejection is returned as an error. Errors include:
+    ///
+    /// - `Timeout`: it is unknown whether the command will take effect.
+    /// - `Founding`: the cluster has not formed yet.
+    /// - `PrivateKeys`: the command targets keys that are hidden from clients.
+    /// - `LeaseNotFound`: the command uses a lease that belongs to hidden keys.
+    pub async fn propose(&self, command: Command) -> Result<Applied, Error> {
+        for lease in leases_of(&command) {
+            self.check_lease(lease).await?;
+        }
+        match command {
+            Command::Put(put) if is_private(&put.key) => Err(Error::PrivateKeys),
+            Command::DeleteRange(delete) => {
+                let whole = TxnOp::DeleteRange(delete.clone());
+                match seen_op(&whole, &Empty::new())? {
+                    TxnOp::Txn(txn) => {
+                        let applied = self.propose_for_client(&Command::Txn(*txn)).await?;
+                        Ok(applied.map(|outcome| Outcome::Delete(one_delete(&delete, txn_of(outcome).parts))))
+                    }
+                    TxnOp::DeleteRange(delete) => {
+                        self.propose_for_client(&Command::DeleteRange(delete)).await
+                    }
+                    op => unreachable!("a delete became {op:?}"),
+                }
+            }
+            Command::Txn(txn) => self.propose_txn(&txn).await,
+            command => self.propose_for_client(&command).await,
+        }
+    }
+
+    async fn propose_txn(&self, txn: &TxnRequest) -> Result<Applied, Error> {
+        let mut doubtful = Vec::new();
+        find_doubtful(txn, &mut doubtful)?;
+        for _ in 0..TRIES {
+            let mut empty = Empty::new();
+            for range in &doubtful {
+                empty.insert(range.clone(), self.is_empty(range).await?);
+            }
+            let seen = seen_txn(txn, &empty)?;
+            if empty.is_empty() {
+                let applied = self.propose_for_client(&Command::Txn(seen)).await?;
+                return Ok(applied.map(|outcome| joined(txn, outcome)));
+            }
+            let guard = TxnRequest {
+                compare: empty.iter().map(|(range, is_empty)| stays(range, *is_empty)).collect(),
+                success: vec![TxnOp::Txn(Box::new(seen))],
+                failure: Vec::new(),
+            };
+            let applied = self.propose_for_client(&Command::Txn(guard)).await?;
+            if matches!(&applied.outcome, Outcome::Txn(outcome) if outcome.succeeded) {
+                return Ok(applied.map(|outcome| joined(txn, inner(outcome))));
+            }
+        }
+        Err(Error::TooManyRequests)
+    }
+
+    async fn is_empty(&self, range: &KeyRange) -> Result<bool, Error> {
+        let request =
+            RangeRequest { range: range.clone(), limit: 1, keys_only: true, ..RangeRequest::default() };
+        let mut reader = self.range_of_all(request).await?;
+        Ok(reader.next().await?.rows.iter().next().is_none())
+    }
+
+    /// The leases of the cluster's own keys: see `Store::is_private_lease`.
+    pub(super) async fn unseen_leases(&self) -> Result<BTreeSet<LeaseId>, Error> {
+        let range = KeyRange::prefix(PRIVATE);
+        let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
+        // Read from the local store.
+        let reader = RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
+        let leases: BTreeSet<LeaseId> = reader.filter_map(|row| Some(row.lease)).await?;
+        let check = move |store_thread: &mut StoreThread| {
+            let mut private = BTreeSet::new();
+            for id in leases {
+                if store_thread.store().is_private_lease(id)? {
+                    private.insert(id);
+                }
+            }
+            Ok(private)
+        };
+        self.engine.query(check).await
+    }
+
+    /// Returns whether the lease belongs to hidden keys. Clients must see such a lease as nonexistent.
+    pub(super) async fn is_hidden_lease(&self, id: LeaseId) -> Result<bool, Error> {
+        self.engine.query(move |store_thread| Ok(store_thread.store().is_private_lease(id)?)).await
+    }
+
+    pub(super) async fn check_lease(&self, id: LeaseId) -> Result<(), Error> {
+        if self.is_hidden_lease(id).await? { Err(Error::LeaseNotFound) } else { Ok(()) }
+    }
+}
+
+/// The leases that the command's puts refer to.
+fn leases_of(command: &Command) -> Vec<LeaseId> {
+    fn of_txn(txn: &TxnRequest, found: &mut Vec<LeaseId>) {
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                TxnOp::Put(put) if !put.lease.is_none() && !found.contains(&put.lease) => {
+                    found.push(put.lease)
+                }
+                TxnOp::Txn(inner) => of_txn(inner, found),
+                _ => {}
+            }
+        }
+    }
+    let mut found = Vec::new();
+    match command {
+        Command::Put(put) if !put.lease.is_none() => found.push(put.lease),
+        Command::Txn(txn) => of_txn(txn, &mut found),
+        _ => {}
+    }
+    found
+}
+
+/// Collects the parts of split comparison ranges whose emptiness affects the rewrite. If a comparison fails for a
+/// missing key, an empty part must be omitted, unless both parts are empty.
+fn find_doubtful(txn: &TxnRequest, found: &mut Vec<KeyRange>) -> Result<(), Error> {
+    for compare in &txn.compare {
+        if let Seen::Parts(low, high) = compare.range.seen()?
+            && !compare.holds_without_key()
+        {
+            found.extend([low, high]);
+        }
+    }
+    txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
+        TxnOp::Txn(inner) => find_doubtful(inner, found),
+        _ => Ok(()),
+    })
+}
+
+/// Rewrites a transaction so that it covers only the keys that clients can see.
+fn seen_txn(txn: &TxnRequest, empty: &Empty) -> Result<TxnRequest, Error> {
+    let mut compare = Vec::with_capacity(txn.compare.len());
+    for given in &txn.compare {
+        let with = |range| Compare { range, ..given.clone() };
+        match given.range.seen()? {
+            Seen::Whole => compare.push(given.clone()),
+            Seen::Part(part) => compare.push(with(part)),
+            Seen::Parts(low, high) => match (empty.get(&low), empty.get(&high)) {
+                (Some(true), _) => compare.push(with(high)),
+                (_, Some(true)) => compare.push(with(low)),
+                _ => compare.extend([with(low), with(high)]),
+            },
+        }
+    }
+    let ops = |ops: &[TxnOp]| ops.iter().map(|op| seen_op(op, empty)).collect::<Result<_, _>>();
+    Ok(TxnRequest { compare, success: ops(&txn.success)?, failure: ops(&txn.failure)? })
+}
+
+fn seen_op(op: &TxnOp, empty: &Empty) -> Result<TxnOp, Error> {
+    match op {
+        TxnOp::Put(put) if is_private(&put.key) => Err(Error::PrivateKeys),
+        TxnOp::Put(_) => Ok(op.clone()),
+        TxnOp::Range(request) => request.range.seen().map(|_| op.clone()),
+        TxnOp::Txn(txn) => Ok(TxnOp::Txn(Box::new(seen_txn(txn, empty)?))),
+        TxnOp::DeleteRange(delete) => {
+            let with = |range| TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: delete.prev_kv });
+            Ok(match delete.range.seen()? {
+                Seen::Whole => op.clone(),
+                Seen::Part(part) => with(part),
+                Seen::Parts(low, high) => TxnOp::Txn(Box::new(TxnRequest {
+                    success: vec![with(low), with(high)],
+                    ..TxnRequest::default()
+                })),
+            })
+        }
+    }
+}
+
+/// A comparison that fails if the range's emptiness no longer matches `is_empty`.
+fn stays(range: &KeyRange, is_empty: bool) -> Compare {
+    let result = if is_empty { CompareResult::Equal } else { CompareResult::Greater };
+    Compare { range: range.clone(), result, value: CompareValue::Version(0) }
+}
+
+/// Extracts the outcome of the nested transaction from a guard transaction that succeeded.
+fn inner(outcome: Outcome) -> Outcome {
+    let TxnOutcome { revision, mut parts, .. } = txn_of(outcome);
+    match parts.pop() {
+        Some(TxnPart::Txn { succeeded, parts }) => Outcome::Txn(TxnOutcome { revision, succeeded, parts }),
+        part => unreachable!("a nested transaction led to {part:?}"),
+    }
+}
+
+pub(in crate::member) fn txn_of(outcome: Outcome) -> TxnOutcome {
+    match outcome {
+        Outcome::Txn(txn) => txn,
+        outcome => unreachable!("a transaction led to {outcome:?}"),
+    }
+}
+
+/// Reshapes the outcome to match the client's command, by merging the results of each delete that was split in two.
+fn joined(txn: &TxnRequest, outcome: Outcome) -> Outcome {
+    let TxnOutcome { revision, succeeded, parts } = txn_of(outcome);
+    Outcome::Txn(TxnOutcome { revision, succeeded, parts: joined_parts(txn, succeeded, parts) })
+}
+
+fn joined_parts(txn: &TxnRequest, succeeded: bool, parts: Vec<TxnPart>) -> Vec<TxnPart> {
+    let ops = if succeeded { &txn.success } else { &txn.failure };
+    let join = |(op, part): (&TxnOp, TxnPart)| match (op, part) {
+        (TxnOp::DeleteRange(delete), TxnPart::Txn { parts, .. }) => {
+            TxnPart::Delete(one_delete(delete, parts))
+        }
+        (TxnOp::Txn(inner), TxnPart::Txn { succeeded, parts }) => {
+            TxnPart::Txn { succeeded, parts: joined_parts(inner, succeeded, parts) }
+        }
+        (_, part) => part,
+    };
+    ops.iter().zip(parts).map(join).collect()
+}
+
+/// Merges two delete results. The previous values of both can be read at the revision before the first.
+fn one_delete(delete: &DeleteRangeRequest, parts: Vec<TxnPart>) -> DeleteOutcome {
+    let parts = parts.into_iter().map(|part| match part {
+        TxnPart::Delete(part) => part,
+        part => unreachable!("a delete led to {part:?}"),
+    });
+    let join = |first: DeleteOutcome, second: DeleteOutcome| {
+        let at = first.prev.or(second.prev).map(|prev| prev.at);
+        let request = RangeRequest { range: delete.range.clone(), ..RangeRequest::default() };
+        DeleteOutcome {
+            revision: second.revision,
+            deleted: first.deleted + second.deleted,
+            prev: at.map(|at| RangeAt { request, at }),
+        }
+    };
+    parts.reduce(join).expect("a delete has two parts where it became a transaction")
+}

@@ -1,0 +1,205 @@
+//! `WatchStream`: the interface through which a client's task creates watches and receives messages from the watch hub.
+
+use std::{future::poll_fn, rc::Rc, task::Poll};
+
+#[cfg(feature = "grpc")]
+use solder_base::types::KeyRev;
+use solder_base::{
+    budget::Share,
+    types::{Error, Revision},
+};
+use solder_core::watch::{Event, News, StreamId};
+#[cfg(feature = "grpc")]
+use solder_core::{store::RevRecord, watch::Interest};
+
+use crate::member::engine::{
+    event_loop::Engine,
+    handle::Member,
+    watches::{WatchMessage, Watches},
+};
+#[cfg(feature = "grpc")]
+use crate::member::threads::watch_feed::read_owed;
+
+pub use solder_core::watch::{WatchId, WatchRequest};
+
+/// A message with fewer event bytes than this needs no share of the memory budget for events.
+const FREE_BYTES: u64 = 16 << 10;
+
+impl Member {
+    /// Opens a stream for the watches of one connection.
+    pub fn watch_stream(&self) -> WatchStream {
+        let stream = self.engine.look(|core| core.watches.hub.open());
+        WatchStream { engine: self.engine.clone(), stream }
+    }
+}
+
+/// The watches of one connection. Dropping the stream cancels them.
+pub struct WatchStream {
+    engine: Rc<Engine>,
+    stream: StreamId,
+}
+
+impl WatchStream {
+    /// Creates a watch. `id` must be unused on this stream, and the final message of any earlier watch with that id
+    /// must have been taken. A `start` of 0 means the next revision. Fails with `PrivateKeys` if the whole range is
+    /// hidden from clients.
+    pub fn create(&mut self, id: WatchId, request: WatchRequest) -> Result<(), Error> {
+        request.range.seen()?;
+        let has_timer = request.progress_notify.is_some();
+        self.engine.look(|core| core.watches.hub.create(self.stream, id, request));
+        if has_timer {
+            self.engine.nudge();
+        }
+        Ok(())
+    }
+
+    /// Cancels a watch. Returns whether it existed.
+    pub fn cancel(&mut self, id: WatchId) -> bool {
+        self.act(|watches| watches.hub.cancel(self.stream, id))
+    }
+
+    /// Requests a progress notification, which arrives once all watches on the stream have received all events. The
+    /// notification has the id `watch`, which must not be in use on this stream.
+    pub fn request_progress(&mut self, watch: WatchId) {
+        self.engine.look(|core| core.watches.hub.request_progress(self.stream, watch));
+    }
+
+    /// Returns the current revision if all watches have received all events up to it. Returns `None` while messages are
+    /// waiting, so call it again after taking each message.
+    pub fn synced(&self) -> Option<Revision> {
+        self.engine.look(|core| core.watches.hub.synced(self.stream))
+    }
+
+    /// Returns once there may be a message. Cancel-safe. History is read only for streams that are being polled here, so a
+    /// caller with other work should drop the future meanwhile.
+    ///
+    /// Errors: `Corrupt`, as for all requests, if this member's data differs from the majority's.
+    pub async fn ready(&mut self) -> Result<(), Error> {
+        let waits = Waits(self);
+        poll_fn(|context| match waits.0.engine.look(|core| core.is_corrupt) {
+            true => Poll::Ready(Err(Error::Corrupt)),
+            false => waits.0.act(|watches| watches.poll(waits.0.stream, context)).map(Ok),
+        })
+        .await
+    }
+
+    /// The next message, if there is one now.
+    pub fn take(&mut self) -> Option<WatchMessage> {
+        self.act(|watches| watches.hub.take(self.stream))
+    }
+
+    /// Returns true if `share` covers the next message. Otherwise waits for a large enough share and returns false.
+    /// Call it after `ready`, and repeat until it returns true before calling `take_with`, because the next message can
+    /// change during the wait.
+    pub async fn has_memory(&self, share: &mut Option<Share>) -> bool {
+        let (held, needed) = (share.as_ref().map_or(0, Share::bytes), self.needed_bytes());
+        if needed <= held {
+            return true;
+        }
+        // A task that holds a share must not wait for another one.
+        *share = None;
+        *share = Some(self.engine.events.share(needed).await);
+        false
+    }
+
+    /// Returns whether the next message is large enough that it should wait while clients have a backlog to read.
+    pub fn is_next_large(&self) -> bool {
+        let events = self.engine.look(|core| core.watches.hub.peek(self.stream));
+        events.iter().map(Event::weight_bytes).sum::<u64>() > FREE_BYTES / 8
+    }
+
+    /// Adds up `size` for the events of a watch that follow `last` in the same revision. Only one slice is in memory at a time.
+    #[cfg(feature = "grpc")]
+    pub async fn measure_rest(
+        &self,
+        watch: &WatchRequest,
+        last: KeyRev,
+        size: fn(&RevRecord, Option<&RevRecord>) -> usize,
+    ) -> Result<u64, Error> {
+        let (mut from, mut bytes) = (KeyRev { sub: last.sub + 1, ..last }, 0);
+        while from.main == last.main {
+            // Hundreds of watchers must not fill the store's queue.
+            let (_turn, watch) = (self.engine.measuring.share(1).await, watch.clone());
+            let measure = self.engine.query(move |store_thread| {
+                let range = Some(watch.range.clone());
+                let interest = Interest { prev: range.clone().filter(|_| watch.prev_kv), events: range };
+                let (mut events, next) = read_owed(store_thread.store(), &interest, from)?;
+                events.retain(|event| {
+                    let is_filtered = if event.record.tombstone { watch.no_delete } else { watch.no_put };
+                    event.record.rev.main == last.main
+                        && watch.range.contains(&event.record.key)
+                        && !is_filtered
+                });
+                Ok((
+                    next,
+                    events.iter().map(|event| size(&event.record, event.prev.as_ref()) as u64).sum::<u64>(),
+                ))
+            });
+            let (next, more) = measure.await?;
+            (from, bytes) = (next, bytes + more);
+        }
+        Ok(bytes)
+    }
+
+    /// The memory to reserve for the next message. Excludes events that another watcher has already reserved memory
+    /// for.
+    fn needed_bytes(&self) -> usize {
+        let bytes = self.engine.look(|core| {
+            let hub = &mut core.watches.hub;
+            if hub.held_bytes() < FREE_BYTES {
+                return 0;
+            }
+            let events = hub.peek(self.stream);
+            events.iter().filter(|event| !event.has_share()).map(Event::weight_bytes).sum()
+        });
+        if bytes < FREE_BYTES { 0 } else { usize::try_from(bytes).unwrap_or(usize::MAX) }
+    }
+
+    /// Like `take`, but attaches the memory share to the message's events.
+    pub fn take_with(&mut self, share: &mut Option<Share>) -> Option<WatchMessage> {
+        let message = self.take()?;
+        if let (News::Events(events) | News::Part(events), Some(share)) = (&message.what, share.take()) {
+            let share = Rc::new(share);
+            events.iter().for_each(|event| event.keep(&share));
+        }
+        Some(message)
+    }
+
+    /// The next message. Cancel-safe: nothing is lost if the future is dropped. Errors: as for `ready`.
+    pub async fn next(&mut self) -> Result<WatchMessage, Error> {
+        loop {
+            self.ready().await?;
+            if let Some(message) = self.take() {
+                return Ok(message);
+            }
+        }
+    }
+
+    /// Calls `act`, and wakes the engine if the hub now needs to read history.
+    fn act<T>(&self, act: impl FnOnce(&mut Watches) -> T) -> T {
+        let (result, has_scan) =
+            self.engine.look(|core| (act(&mut core.watches), core.watches.hub.has_scan()));
+        if has_scan {
+            self.engine.nudge();
+        }
+        result
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.act(|watches| {
+            watches.rest(self.stream);
+            watches.hub.close(self.stream);
+        });
+    }
+}
+
+/// A guard that marks the stream as no longer waiting for a message when it is dropped.
+struct Waits<'a>(&'a WatchStream);
+
+impl Drop for Waits<'_> {
+    fn drop(&mut self) {
+        self.0.engine.look(|core| core.watches.rest(self.0.stream));
+    }
+}

@@ -1,0 +1,180 @@
+//! Determines the board's name at startup. `member.toml` stores the name, and whether it came from the host name.
+//!
+//! ```text
+//!   --name given                   that name, from the next start on
+//!   no --name, host name changed   the new host name, if the board used the old one and has no devices
+//!   otherwise                      the name stays
+//! ```
+//!
+//! The name is part of every device key, so only the operator can rename a board that has devices. The keys are moved
+//! once there is a quorum. Until then, `former_name` records where they are.
+//!
+//! The cluster learns of a new name through `Publish`. Ids never change.
+
+use crate::member::{
+    board::{
+        data_dir::{DataDir, Identity},
+        options::{DEFAULT_NAME, Options},
+    },
+    engine::member_table::MemberTable,
+};
+
+/// The identity with its name for this start. `member.toml` is written only if something changes.
+pub(super) fn settle(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+    member_table: &MemberTable,
+) -> Identity {
+    let is_taken = |name: &str| member_table.is_called(name, identity.member);
+    if let Some(host) = kept_from(options, &identity) {
+        log::info!(
+            "the host is called {host} now, and this board is still called {0}, because the commands and wires of its devices have \
+             that name: --name={host} renames it with them",
+            identity.name
+        );
+    }
+    let Some((name, host_name)) = renamed(options, &identity, is_taken) else { return identity };
+    if name != identity.name {
+        log::info!("this board's name is {name} from now on, not {}", identity.name);
+        if is_taken(&name) {
+            log::warn!("another member has the name {name}, too: commands that name it will ask for an id");
+        }
+    }
+    let former_name = former(options, &identity, &name);
+    let identity = Identity { name, host_name, former_name, ..identity };
+    // The member serves even if the disk is full.
+    dir.keep(identity.clone()).unwrap_or_else(|error| {
+        log::warn!("cannot save this board's new name: {error}");
+        identity
+    })
+}
+
+/// The old name under which the board's device keys are stored after it is renamed to `name`. After two renames without
+/// a quorum in between, the keys are still under the first name.
+fn former(options: &Options, identity: &Identity, name: &str) -> Option<String> {
+    let before = identity.former_name.as_ref().unwrap_or(&identity.name);
+    Some(before.clone()).filter(|before| options.has_devices && before != name)
+}
+
+/// The new host name, if the board keeps its old name because it has devices.
+fn kept_from<'a>(options: &'a Options, identity: &Identity) -> Option<&'a String> {
+    let is_other = |now: &&String| identity.host_name.as_ref().is_some_and(|before| before != *now);
+    options.host_name.as_ref().filter(is_other).filter(|_| options.has_devices)
+}
+
+/// The new name and `Identity::host_name`, if one of them changes.
+fn renamed(
+    options: &Options,
+    identity: &Identity,
+    is_taken: impl Fn(&str) -> bool,
+) -> Option<(String, Option<String>)> {
+    // Options without a chosen name hold etcd's default, whatever name the member has.
+    let is_chosen = !options.is_default_name && options.name != DEFAULT_NAME;
+    if is_chosen {
+        let is_news = options.name != identity.name || identity.host_name.is_some();
+        return is_news.then(|| (options.name.clone(), None));
+    }
+    let now = options.host_name.as_ref()?;
+    // As when joining by URL, digits are appended if another board already has the name.
+    let other = format!("{now}-{}", options.hardware.digits());
+    match &identity.host_name {
+        Some(before) if before == now || options.has_devices => None,
+        Some(_) => {
+            let name = if is_taken(now) { other } else { now.clone() };
+            Some((name, Some(now.clone())))
+        }
+        // Data directories from older versions do not have this field.
+        None => {
+            let goes_by_host = [now, &other].contains(&&identity.name);
+            goes_by_host.then(|| (identity.name.clone(), Some(now.clone())))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::{Hardware, claim};
+    use solder_base::types::{ClusterId, NodeId};
+
+    #[test]
+    fn names_follow_flags_and_hosts() {
+        let identity = |name: &str, host_name: Option<&str>| Identity {
+            cluster: ClusterId(1),
+            member: NodeId(2),
+            name: name.into(),
+            host_name: host_name.map(Into::into),
+            former_name: None,
+            replaces: None,
+            incarnation: 3,
+            becomes: None,
+            is_forced: false,
+            founded_s: 0,
+            starts: solder_base::types::Starts::default(),
+        };
+        let started = |chosen: Option<&str>, host: &str| Options {
+            name: chosen.unwrap_or(host).into(),
+            is_default_name: chosen.is_none(),
+            host_name: chosen.is_none().then(|| host.to_owned()),
+            hardware: Hardware::called("00005081"),
+            ..Options::new("")
+        };
+        let of = |options: &Options, identity: &Identity| {
+            renamed(options, identity, |name| name == "hall")
+                .map(|(name, host)| (name, host.unwrap_or_default()))
+        };
+        let is = |name: &str, host: &str| Some((name.to_owned(), host.to_owned()));
+        let by_host = identity("pi", Some("pi"));
+        assert_eq!(of(&started(None, "pi"), &by_host), None);
+        assert_eq!(of(&started(None, "shed"), &by_host), is("shed", "shed"));
+        let joined = identity("pi-5081", Some("pi"));
+        assert_eq!(of(&started(None, "pi"), &joined), None, "the cluster made its name unlike the others'");
+        assert_eq!(of(&started(None, "shed"), &joined), is("shed", "shed"));
+        assert_eq!(of(&started(None, "hall"), &by_host), is("hall-5081", "hall"), "another is called hall");
+        assert_eq!(of(&started(Some("shed"), "pi"), &by_host), is("shed", ""));
+        let chosen = identity("shed", None);
+        assert_eq!(of(&started(Some("shed"), "pi"), &chosen), None);
+        assert_eq!(of(&started(None, "attic"), &chosen), None, "it was chosen once");
+        assert_eq!(of(&started(None, "pi"), &identity("pi", None)), is("pi", "pi"), "of an older build");
+        assert_eq!(of(&started(None, "pi"), &identity("pi-5081", None)), is("pi-5081", "pi"));
+        assert_eq!(of(&Options::new(""), &chosen), None);
+    }
+    #[test]
+    fn a_board_with_devices_is_renamed_by_its_operator_alone() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let dir = claim(dir.path()).expect("room");
+        let founded = Identity {
+            host_name: Some("hall".into()),
+            ..super::super::open::founder_as(ClusterId(1), NodeId(2), "hall".into())
+        };
+        let start = |identity: Identity, chosen: Option<&str>, host: &str, has_devices| {
+            let options = Options {
+                name: chosen.unwrap_or(host).into(),
+                is_default_name: chosen.is_none(),
+                host_name: chosen.is_none().then(|| host.to_owned()),
+                has_devices,
+                ..Options::new("")
+            };
+            settle(&options, &dir, identity, &MemberTable::default())
+        };
+        let names =
+            |identity: &Identity| (identity.name.clone(), identity.former_name.clone().unwrap_or_default());
+        let is = |name: &str, former: &str| (name.to_owned(), former.to_owned());
+        let kept = start(founded.clone(), None, "corridor", true);
+        assert_eq!(kept, founded);
+        assert_eq!(
+            names(&start(kept.clone(), None, "corridor", false)),
+            is("corridor", ""),
+            "the devices are gone"
+        );
+        let chosen = start(kept, Some("corridor"), "corridor", true);
+        assert_eq!(names(&chosen), is("corridor", "hall"));
+        assert_eq!(names(&start(chosen.clone(), None, "pi", true)), is("corridor", "hall"));
+        // The keys have not been moved yet.
+        let twice = start(chosen, Some("attic"), "pi", true);
+        assert_eq!(names(&twice), is("attic", "hall"));
+        assert_eq!(dir.identity(|| unreachable!("it was written")).expect("it is good"), twice);
+        assert_eq!(names(&start(twice, Some("hall"), "pi", true)), is("hall", ""));
+    }
+}

@@ -1,0 +1,28 @@
+//! Defragments a data directory while its server is stopped.
+
+use std::{path::Path, sync::Arc};
+
+use solder_core::store::{self, Defragmented, Lmdb, LmdbOptions, Store};
+
+use crate::member::board::{data_dir::claim, open_error::OpenError};
+
+/// Defragments the database. WAL entries that are not in the database yet stay in the WAL, and are applied at the next
+/// start.
+///
+/// Fails without changing anything if a server has the directory open, if the store is missing, catching up or damaged,
+/// or if the disk has too little free space for a copy of the data.
+pub fn defragment(path: &Path) -> Result<Defragmented, OpenError> {
+    if !path.join("member.toml").exists() || !path.join("db/data.mdb").exists() {
+        return Err(OpenError::no_store(path, "there is no store here: is it a data directory?"));
+    }
+    let dir = claim(path)?;
+    // The next server allocates its reserve again.
+    let options = LmdbOptions { headroom_bytes: 0, ..LmdbOptions::default() };
+    let backend = Arc::new(Lmdb::open(&dir.db(), &options)?);
+    let mut store = Store::open(backend.clone(), store::Options::default())?;
+    let Some(job) = store.start_defragment() else {
+        return Err(OpenError::no_store(path, "the store is catching up: let it end, then defragment"));
+    };
+    let done = job.run(&*backend);
+    Ok(store.finish_defragment(done)?)
+}

@@ -1,0 +1,244 @@
+//! `--force-new-cluster` and `solder recover`: turns this board's data into a new single-member cluster after quorum is
+//! permanently lost.
+//!
+//! ```text
+//!   member.toml: becomes = NEW     the point of no return: every later start continues
+//!   all entries of the log are applied, committed or not, and flushed to the database
+//!   database: cluster NEW, this member its only voter, all others removed
+//!   access tokens move to NEW; invitations and pending device commands are deleted
+//!   the log is removed, and a new one begins after the database's last entry
+//!   tls/: a new CA, if the cluster uses keys and this board does not have the old CA key
+//!   member.toml: cluster_id = NEW
+//! ```
+//!
+//! Each step is idempotent. Afterwards, members of the old cluster are rejected like those of any other cluster.
+
+use std::{fs, sync::Arc};
+
+use solder_base::{
+    system::sync_directory,
+    types::{
+        Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership, NodeId,
+        Payload, ProposalId,
+    },
+};
+use solder_control::device::{Action, DEVICES, DeviceName, Level, Part};
+use solder_core::{
+    snapshot::{self, SnapshotError},
+    store::{Applying, Backend, Lmdb, RevRecord, Store},
+    wal,
+};
+
+use super::{
+    inherited::carry_over_tokens,
+    open::{founder, open_disk, open_log},
+};
+use crate::{
+    member::{
+        board::{
+            data_dir::{DataDir, Identity, claim, draw, io_error, unless_missing},
+            open_error::OpenError,
+            options::Options,
+        },
+        engine::member_table::MemberTable,
+    },
+    peer::BoardTls,
+};
+
+/// Larger than any number of revisions that the lost boards can have been ahead by. etcd's manual suggests the same number.
+const RECOVERY_BUMP: i64 = 1_000_000_000;
+
+/// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as in etcd, this also bumps and compacts
+/// the revision. Only the named access tokens stay valid. The directory must be a copy, because an interrupted call is not resumed.
+pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
+    let dir = claim(&options.data_dir)?;
+    let identity = dir.identity(|| founder(options))?;
+    convert(options, &dir, Identity { becomes: Some(ClusterId(draw())), ..identity }, Some(tokens)).map(drop)
+}
+
+/// Starts the conversion if the option is set and the cluster has other members, or finishes an interrupted conversion.
+pub(super) fn refound(options: &Options, dir: &DataDir, identity: Identity) -> Result<Identity, OpenError> {
+    // A setting that was left in the config file or the environment acts only once. Otherwise each restart would evict the other boards.
+    let is_spent = options.is_force_persistent && identity.is_forced;
+    if identity.becomes.is_some() {
+        convert(options, dir, identity, None)
+    } else if options.force_new_cluster
+        && !is_spent
+        && let Some(begun) = begin(options, dir, identity.clone())?
+    {
+        convert(options, dir, begun, None)
+    } else if identity.is_forced != options.is_force_persistent {
+        // The board must start even if its disk is full.
+        Ok(dir
+            .keep(Identity { is_forced: options.is_force_persistent, ..identity.clone() })
+            .unwrap_or(identity))
+    } else {
+        Ok(identity)
+    }
+}
+
+/// Performs the conversion. For `solder recover`, `tokens` names the access tokens to keep. Otherwise it is `None`.
+fn convert(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+    tokens: Option<&[String]>,
+) -> Result<Identity, OpenError> {
+    let cluster = identity.becomes.expect("it was begun");
+    let (backend, mut store) = open_store(options, dir)?;
+    if store.cluster() != cluster {
+        let entries = read_log(options, dir, &identity, &store)?;
+        apply(&mut store, &*backend, entries)?;
+        store.refound(cluster, identity.member, if tokens.is_some() { RECOVERY_BUMP } else { 0 })?;
+    }
+    let failed = |error: SnapshotError| OpenError(error.to_string());
+    let mut commands = carry_over_tokens(&store, identity.cluster, tokens).map_err(failed)?;
+    if commands.iter().any(|command| matches!(command, Command::Put(_))) {
+        log::warn!(
+            "--force-new-cluster: access tokens stay valid. A recently revoked token may be back: check `solder access list`"
+        );
+    }
+    commands.extend(drop_device_commands(&store).map_err(failed)?);
+    let EntryId { term, index } = store.applied();
+    let entries = commands.iter().zip(index.0 + 1..).map(|(command, index)| Entry {
+        id: EntryId { term, index: Index(index) },
+        payload: Payload::Command { id: ProposalId::default(), data: command.encode() },
+    });
+    apply(&mut store, &*backend, entries.collect())?;
+    make_log(options, dir, identity.member, &store)?;
+    let goes_by_keys = found_ca(dir, &store, identity.member)?;
+    log::warn!(
+        "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index {}, revision {}; boards of \
+         the old one are to join it with empty data directories: {}",
+        store.applied().index,
+        store.revision(),
+        if goes_by_keys {
+            "with a new URL of `solder invite`; older URLs are not valid any more"
+        } else {
+            "`solder member add`"
+        }
+    );
+    dir.keep(Identity { cluster, becomes: None, is_forced: options.is_force_persistent, ..identity })
+}
+
+/// Deletes device commands that no board has acknowledged, so that nothing switches on long after the request. "Off"
+/// commands are kept.
+fn drop_device_commands(store: &Store) -> Result<Vec<Command>, SnapshotError> {
+    let rows = snapshot::read_prefix(store, DEVICES.as_bytes())?;
+    let revision =
+        |key: &Bytes| rows.binary_search_by(|row| row.key.cmp(key)).ok().map(|place| rows[place].rev.main);
+    let is_pending = |row: &&RevRecord| {
+        let is_off = Action::parse(&String::from_utf8_lossy(&row.value)) == Ok(Action::Level(Level::OFF));
+        let device = DeviceName::of_key(&row.key).filter(|(_, part)| *part == Part::Set && !is_off);
+        device.is_some_and(|(device, _)| Some(row.rev.main) > revision(&device.key(&Part::Reason)))
+    };
+    let delete =
+        |row: &RevRecord| DeleteRangeRequest { range: KeyRange::single(row.key.clone()), prev_kv: false };
+    Ok(rows.iter().filter(is_pending).map(delete).map(Command::DeleteRange).collect())
+}
+
+/// Records the start of the conversion in `member.toml`. Returns `None` if this is already the only member.
+fn begin(options: &Options, dir: &DataDir, identity: Identity) -> Result<Option<Identity>, OpenError> {
+    let (_, store) = open_store(options, dir)?;
+    let entries = read_log(options, dir, &identity, &store)?;
+    if is_alone(store.membership(), &entries, identity.member) {
+        log::info!("--force-new-cluster has nothing to do: this board is the only member of its cluster");
+        found_ca(dir, &store, identity.member)?;
+        return Ok(None);
+    }
+    let last = entries.last().map_or(store.applied(), |entry| entry.id);
+    log::warn!(
+        "--force-new-cluster: this board's data ends at term {}, index {}; {} of its entries are not in the database yet, which \
+         is at revision {}; all of them are applied, the other members removed",
+        last.term,
+        last.index,
+        entries.len(),
+        store.revision()
+    );
+    dir.keep(Identity { becomes: Some(ClusterId(draw())), ..identity }).map(Some)
+}
+
+/// Creates a new CA if the cluster uses keys and this board does not have the CA key. Boards must be able to join even
+/// if all voters with the key are lost. Returns whether the cluster uses keys.
+fn found_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError> {
+    let member_table = MemberTable::new(&store.members()?);
+    if member_table.row(me).is_none_or(|row| row.key.is_empty()) {
+        return Ok(false);
+    }
+    let Some(mut tls) = BoardTls::open(&dir.tls_dir()).map_err(OpenError)? else { return Ok(false) };
+    if !tls.has_ca_key() {
+        log::warn!(
+            "--force-new-cluster: this board does not have the old cluster's CA key: making a new CA. Browsers and curl must trust it"
+        );
+    }
+    tls.found_anew().map_err(OpenError)?;
+    Ok(true)
+}
+
+fn is_alone(members: &Membership, entries: &[Entry], me: NodeId) -> bool {
+    let changes = |entry: &Entry| matches!(entry.payload, Payload::Membership { .. });
+    members.members().eq([me]) && !entries.iter().any(changes)
+}
+
+fn open_store(options: &Options, dir: &DataDir) -> Result<(Arc<Lmdb>, Store), OpenError> {
+    let none = |what| OpenError::no_store(dir.path(), what);
+    let backend = Arc::new(Lmdb::open(&dir.db(), &options.lmdb)?);
+    let store = Store::open(backend.clone(), options.store)?;
+    if !store.is_initialised() || store.membership().is_blank() {
+        return Err(none(
+            "this board has not received its cluster's data yet: use --force-new-cluster on a board that has served",
+        ));
+    }
+    if store.receive_mark().is_some() {
+        return Err(none(
+            "the store was catching up and is not whole: use --force-new-cluster on another board",
+        ));
+    }
+    Ok((backend, store))
+}
+
+/// The WAL entries that the store does not have yet.
+fn read_log(
+    options: &Options,
+    dir: &DataDir,
+    identity: &Identity,
+    store: &Store,
+) -> Result<Vec<Entry>, OpenError> {
+    let disk = open_disk(&dir.wal())?;
+    let (_, boot) = open_log(options, identity, store, disk, &mut fastrand::Rng::new())?;
+    Ok(boot.restored.entries)
+}
+
+fn apply(store: &mut Store, backend: &dyn Backend, entries: Vec<Entry>) -> Result<(), OpenError> {
+    for entry in entries {
+        while let Applying::Paused = store.apply(&entry)? {
+            flush(store, backend)?;
+        }
+        if store.pending_full() {
+            flush(store, backend)?;
+        }
+    }
+    while store.has_pending() {
+        flush(store, backend)?;
+    }
+    Ok(())
+}
+
+fn flush(store: &mut Store, backend: &dyn Backend) -> Result<(), OpenError> {
+    if let Some(job) = store.start_flush(Index(u64::MAX)) {
+        let flushed = job.run(backend);
+        store.finish_flush(flushed)?;
+    }
+    Ok(())
+}
+
+fn make_log(options: &Options, dir: &DataDir, member: NodeId, store: &Store) -> Result<(), OpenError> {
+    let (path, cluster) = (dir.wal(), store.cluster());
+    unless_missing(fs::remove_dir_all(&path))
+        .map_err(|error| io_error(&path, "cannot be removed", &error))?;
+    sync_directory(dir.path()).map_err(|error| io_error(dir.path(), "cannot be synced", &error))?;
+    let wal = wal::Options { segment_bytes: options.wal_segment_bytes, cluster, member, bugs: options.bugs };
+    let applied: EntryId = store.applied();
+    let made = snapshot::make_log(open_disk(&path)?, wal, store.membership(), applied, fastrand::Rng::new());
+    Ok(made?)
+}

@@ -1,0 +1,198 @@
+//! Determines whether a client has ever used this store. If not, the board may discard the store and join a cluster.
+//!
+//! The store counts as used if any of these holds:
+//!
+//! - The cluster has, or ever had, another member.
+//! - A client has written a key, even if the key was deleted later.
+//! - A client has a lease.
+//! - Boards have registered with a discovery token that this board serves.
+//!
+//! Solder's own keys do not count. These are invitations, discovery tokens without registered boards, and the keys that
+//! describe this board's devices and services. Every board with GPIO lines writes those at startup, and would write
+//! them again in any other cluster.
+//!
+//! Compaction removes all traces of deleted keys. So the store counts as unused only if every revision belongs to one
+//! of Solder's own keys that still exists.
+
+use std::{collections::BTreeSet, fs, path::Path};
+
+use solder_base::types::{Revision, is_private};
+use solder_control::device::{DEVICES, DeviceName, Part};
+use solder_core::{
+    snapshot::{self, SnapshotError},
+    store::{ReadError, RevRecord, SliceLimits, Store},
+};
+
+use crate::member::board::data_dir::resident;
+
+/// Prefixes of the client-visible keys that Solder writes for discovery tokens.
+const TOKENS: &[u8] = b"/_etcd/tokens/";
+const REGISTRY: &[u8] = b"/_etcd/registry/";
+
+/// `services/web/kitchen` is written by the board kitchen.
+const SERVICES: &[u8] = b"services/";
+
+/// Leases without keys are ignored up to this TTL. Such a lease either held this board's devices or services, or will
+/// expire before the board has joined.
+const BRIEF_S: i64 = 60;
+
+const SLICE: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };
+
+/// The revision of a new store. Clients' changes have later ones.
+const FOUNDING: Revision = Revision(1);
+
+/// Why a store counts as used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Use {
+    /// The cluster has, or had, other members.
+    Members,
+    /// This board was always the only member. Holds the evidence of use, as a sentence fragment.
+    Alone(String),
+}
+
+/// Returns why the store counts as used, or `None` if it is unused. `token` comes from the discovery URL that the board
+/// will join with. Does not modify the directory.
+pub fn use_of(data_dir: &Path, token: &str) -> Result<Option<Use>, SnapshotError> {
+    if let Some(file) = foreign_file(data_dir) {
+        return Ok(Some(Use::Alone(format!("there are other files in it ({file})"))));
+    }
+    // Power failed during the first start.
+    let Some(mut store) = snapshot::stored(data_dir)? else { return Ok(None) };
+    let store_of = Own { token, board: &resident(data_dir).unwrap_or_default() };
+    if let Some(found) = in_store(&store, store_of)? {
+        return Ok(Some(found));
+    }
+    // The WAL can have changes that are not in the database yet.
+    let is_whole = snapshot::replay(&mut store, &data_dir.join("wal"))?;
+    let found = in_store(&store, store_of)?;
+    // Entries that were not replayed may add a member.
+    Ok(found.or_else(|| (!is_whole).then_some(Use::Members)))
+}
+
+/// A file in the directory that Solder did not make.
+fn foreign_file(data_dir: &Path) -> Option<String> {
+    let files = fs::read_dir(data_dir).ok()?.filter_map(Result::ok);
+    let mut names = files.map(|file| file.file_name().to_string_lossy().into_owned());
+    names.find(|name| !crate::member::board::data_dir::is_ours(name))
+}
+
+/// Identifies the keys that belong to this board and its discovery token.
+#[derive(Clone, Copy)]
+struct Own<'a> {
+    token: &'a str,
+    /// The name of this board.
+    board: &'a str,
+}
+
+fn in_store(store: &Store, own: Own<'_>) -> Result<Option<Use>, ReadError> {
+    let members = store.membership();
+    if store.receive_mark().is_some() || members.members().count() != 1 || !members.removed.is_empty() {
+        return Ok(Some(Use::Members));
+    }
+    let long = store.leases()?.into_iter().filter(|(_, lease)| lease.ttl_s > BRIEF_S);
+    let lease = long.map(|(id, _)| store.lease_keys(id, None, 1));
+    if lease.collect::<Result<Vec<_>, _>>()?.iter().any(Vec::is_empty) {
+        return Ok(Some(Use::Alone("a client has a lease there".into())));
+    }
+    Ok(in_history(store, own)?.map(Use::Alone))
+}
+
+/// Searches the history for a change made by a client, and describes it as a sentence fragment.
+fn in_history(store: &Store, own: Own<'_>) -> Result<Option<String>, ReadError> {
+    let (_, mut cursor) = store.export()?;
+    let mut known = BTreeSet::from([FOUNDING]);
+    loop {
+        let slice = store.export_slice(&mut cursor, SLICE)?;
+        for record in &slice.records {
+            if let Some(found) = in_record(record, own) {
+                let keys = format!("{found} (revision {})", store.revision());
+                return Ok(Some(keys));
+            }
+            known.extend([record.rev.main, record.create]);
+        }
+        if slice.done {
+            break;
+        }
+    }
+    let is_known = |revision: i64| known.contains(&Revision(revision));
+    let is_all_known = (FOUNDING.0..=store.revision().0).all(is_known);
+    let compacted =
+        || format!("it may have had keys of clients before it was compacted (revision {})", store.revision());
+    Ok((!is_all_known).then(compacted))
+}
+
+fn in_record(record: &RevRecord, own: Own<'_>) -> Option<String> {
+    let key = &record.key[..];
+    if is_private(key) || key.starts_with(TOKENS) || is_report(key, own.board) {
+        return None;
+    }
+    let Some(place) = key.strip_prefix(REGISTRY) else {
+        return Some("clients have written keys there".into());
+    };
+    if !own.token.is_empty() && place.starts_with(own.token.as_bytes()) {
+        return Some("this board itself is the discovery service of that URL, for other boards".into());
+    }
+    let is_of_a_board = place.windows(MEMBERS.len()).any(|part| part == MEMBERS);
+    is_of_a_board.then(|| "other boards find each other by a discovery token there".into())
+}
+
+/// Returns whether this board writes the key automatically, to describe its devices or services.
+fn is_report(key: &[u8], board: &str) -> bool {
+    if let Some(place) = key.strip_prefix(SERVICES) {
+        return place.rsplit(|byte| *byte == b'/').next() == Some(board.as_bytes());
+    }
+    let is_list = || key.strip_prefix(DEVICES.as_bytes()) == Some(board.as_bytes());
+    let is_of_device = |(device, part): (DeviceName, Part)| {
+        device.board == board && matches!(part, Part::State | Part::Info | Part::Reason | Part::Saved)
+    };
+    is_list() || DeviceName::of_key(key).is_some_and(is_of_device)
+}
+
+/// Part of a registry key, between the token and the board's id.
+const MEMBERS: &[u8] = b"/members/";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use solder_base::types::{Bytes, KeyRev, LeaseId};
+
+    #[test]
+    fn whose_keys_they_are() {
+        let found = |key: &str| {
+            let record = RevRecord {
+                rev: KeyRev::new(2, 0),
+                key: key.into(),
+                value: Bytes::default(),
+                create: Revision(2),
+                version: 1,
+                lease: LeaseId::NONE,
+                tombstone: false,
+            };
+            in_record(&record, Own { token: "0123", board: "hall" })
+        };
+        for own in [
+            "/_solder/join/89ab",
+            "/_etcd/tokens/4567",
+            "/_etcd/registry/4567/_config/size",
+            "devices/hall",
+            "devices/hall/lamp",
+            "devices/hall/lamp/info",
+            "services/web/hall",
+        ] {
+            assert_eq!(found(own), None, "{own}");
+        }
+        for (used, word) in [
+            ("a", "clients"),
+            ("devices/hall/lamp/set", "clients"),
+            ("devices/hall/lamp/wire/hall/button", "clients"),
+            ("devices/attic", "clients"),
+            ("services/web/nas", "clients"),
+            ("/_solder", "clients"),
+            ("/_etcd/registry", "clients"),
+            ("/_etcd/registry/4567/members/1", "other boards"),
+            ("/_etcd/registry/0123/_config/size", "this board itself"),
+        ] {
+            assert!(found(used).expect("it counts").contains(word), "{used}");
+        }
+    }
+}

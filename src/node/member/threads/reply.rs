@@ -1,0 +1,167 @@
+//! One-shot channels that deliver a result to a task on the main thread: `Reply` from the store thread, and `Slot` from
+//! the engine.
+
+use std::{
+    cell::RefCell,
+    future::poll_fn,
+    rc::Rc,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, Waker},
+};
+
+use solder_base::types::Error;
+use solder_core::store::ReadError;
+
+use super::store_thread::StoreThread;
+
+/// Work for the store thread. The result goes into a `Reply`.
+pub(in crate::member) trait Query: Send {
+    /// Runs the query, and returns a handle that wakes the waiting task. Returns `None` if no task is waiting any more,
+    /// or if the store has failed.
+    fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<Arc<dyn Answered>>;
+
+    /// Fails the query without running it. Called on the main thread.
+    fn refuse(self: Box<Self>, error: Error);
+}
+
+/// A result that is ready for delivery.
+pub(in crate::member) trait Answered: Send + Sync {
+    /// Hands the result to its task. Called on the main thread, because tasks are woken there.
+    fn deliver(&self);
+}
+
+/// A result that may not have arrived yet, and the task that is waiting for it.
+struct Awaited<T> {
+    value: Option<T>,
+    waker: Option<Waker>,
+}
+
+impl<T> Awaited<T> {
+    const NONE: Awaited<T> = Awaited { value: None, waker: None };
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<T> {
+        self.value.take().map_or_else(|| self.wait(context), Poll::Ready)
+    }
+
+    fn wait(&mut self, context: &mut Context<'_>) -> Poll<T> {
+        self.waker = Some(context.waker().clone());
+        Poll::Pending
+    }
+}
+
+/// Holds a result from the store thread. The task sees the result only after the engine has delivered it, even if the
+/// task is polled earlier. By then the engine has processed all earlier reports from the store thread, such as the size
+/// of a defragmented database.
+pub(in crate::member) struct Reply<T> {
+    awaited: Mutex<Awaited<Result<T, Error>>>,
+    /// Used by the main thread only.
+    is_delivered: AtomicBool,
+}
+
+impl<T> Reply<T> {
+    pub(in crate::member) fn new() -> Arc<Reply<T>> {
+        Arc::new(Reply { awaited: Mutex::new(Awaited::NONE), is_delivered: AtomicBool::new(false) })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Awaited<Result<T, Error>>> {
+        self.awaited.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn put(&self, value: Result<T, Error>) {
+        self.lock().value = Some(value);
+    }
+
+    pub(in crate::member) async fn get(&self) -> Result<T, Error> {
+        poll_fn(|context| {
+            let mut awaited = self.lock();
+            if self.is_delivered.load(Ordering::Relaxed) {
+                awaited.poll(context)
+            } else {
+                awaited.wait(context)
+            }
+        })
+        .await
+    }
+}
+
+impl<T: Send> Answered for Reply<T> {
+    fn deliver(&self) {
+        self.is_delivered.store(true, Ordering::Relaxed);
+        let waker = self.lock().waker.take();
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+struct Asked<T, F> {
+    work: F,
+    reply: Arc<Reply<T>>,
+}
+
+/// Creates a query for the store thread, and the `Reply` that will receive its result.
+pub(in crate::member) fn query<T, F>(work: F) -> (Box<dyn Query>, Arc<Reply<T>>)
+where
+    T: Send + 'static,
+    F: FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
+{
+    let reply = Reply::new();
+    (Box::new(Asked { work, reply: reply.clone() }), reply)
+}
+
+impl<T, F> Query for Asked<T, F>
+where
+    T: Send + 'static,
+    F: FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send,
+{
+    fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<Arc<dyn Answered>> {
+        let Asked { work, reply } = *self;
+        if Arc::strong_count(&reply) == 1 {
+            return None;
+        }
+        let value = if store_thread.store().receive_mark().is_some() {
+            Err(Error::NotReady)
+        } else {
+            match work(store_thread) {
+                Ok(value) => Ok(value),
+                Err(ReadError::Refused(error)) => Err(error),
+                Err(ReadError::Store(error)) => {
+                    store_thread.fail(&error);
+                    return None;
+                }
+            }
+        };
+        reply.put(value);
+        Some(reply)
+    }
+
+    fn refuse(self: Box<Self>, error: Error) {
+        self.reply.put(Err(error));
+        self.reply.deliver();
+    }
+}
+
+/// Holds a result from the engine, which runs on the same thread as the waiting task.
+pub(in crate::member) struct Slot<T>(RefCell<Awaited<T>>);
+
+pub(in crate::member) type ResultSlot<T> = Rc<Slot<Result<T, Error>>>;
+
+impl<T> Slot<T> {
+    pub(in crate::member) fn new() -> Rc<Slot<T>> {
+        Rc::new(Slot(RefCell::new(Awaited::NONE)))
+    }
+
+    pub(in crate::member) fn put(&self, value: T) {
+        let waker = {
+            let mut awaited = self.0.borrow_mut();
+            awaited.value = Some(value);
+            awaited.waker.take()
+        };
+        waker.into_iter().for_each(Waker::wake);
+    }
+
+    pub(in crate::member) async fn get(&self) -> T {
+        poll_fn(|context| self.0.borrow_mut().poll(context)).await
+    }
+}

@@ -1,0 +1,194 @@
+//! Reads watch events on the store thread. Each applied batch is reported together with the events that are being
+//! watched. The watch hub can also request a slice of history.
+//!
+//! A report includes only whole revisions. A revision with too many events is omitted, and the hub reads it from
+//! history in slices, as it does for slow watchers.
+//!
+//! The watchers themselves are tracked in `engine::watches`.
+
+use std::mem;
+
+use solder_base::types::{Error, KeyRev, Revision, is_private};
+use solder_core::{
+    store::{ReadError, RevRecord, SliceLimits, Store, StoreError},
+    watch::{Interest, Scan},
+};
+
+use super::{
+    reply::{Answered, Query},
+    reports::Report,
+    store_thread::StoreThread,
+    watch_pins::Kept,
+};
+
+/// The limit on the events in one report. It matches the size of the hub's window. Watchers read the rest from history.
+const NEWS_LIMITS: SliceLimits = SliceLimits { rows: 4096, bytes: 1 << 20 };
+
+/// The size of a history slice. Like a range slice, it is small enough that applying entries never waits long for it.
+const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
+
+/// One change, and the previous value if a watcher wants it and there was one.
+pub(in crate::member) struct Found {
+    pub(in crate::member) record: RevRecord,
+    pub(in crate::member) prev: Option<RevRecord>,
+}
+
+/// The watched events since the previous report.
+pub(in crate::member) struct News {
+    pub(in crate::member) events: Vec<Found>,
+    /// `events` is complete up to this revision. Any later events must be read from history.
+    pub(in crate::member) told: Revision,
+}
+
+/// Tracks what is being watched, and the revision up to which events have been collected.
+pub(super) struct WatchFeed {
+    interest: Interest,
+    told: Revision,
+    events: Vec<Found>,
+    bytes: u64,
+    cut: Option<Revision>,
+    pub(in crate::member) kept: Option<Kept>,
+}
+
+impl WatchFeed {
+    pub(super) fn new(store: &Store) -> WatchFeed {
+        let told = store.revision();
+        WatchFeed { interest: Interest::default(), told, events: Vec::new(), bytes: 0, cut: None, kept: None }
+    }
+
+    /// Collects the events of what was applied. Also called before a compaction, which would remove them.
+    pub(in crate::member) fn look(&mut self, store: &Store) -> Result<(), StoreError> {
+        let told = mem::replace(&mut self.told, store.revision());
+        // Once the limit is hit, collect nothing more until the next report. The hub reads the rest from history.
+        if told == self.told || self.cut.is_some() {
+            return Ok(());
+        }
+        let limits = SliceLimits { bytes: NEWS_LIMITS.bytes.saturating_sub(self.bytes), ..NEWS_LIMITS };
+        let reading = Reading { store, interest: &self.interest, kept: false };
+        let from = KeyRev { main: told.next(), sub: 0 };
+        let (mut events, next) = match reading.read(from, limits) {
+            Ok(read) => read,
+            // After a transfer from another member the store is ahead of what was sent.
+            Err(ReadError::Refused(_)) => (Vec::new(), from),
+            Err(ReadError::Store(error)) => return Err(error),
+        };
+        let upto = Revision(next.main.0 - 1);
+        events.truncate(events.partition_point(|event| event.record.rev.main <= upto));
+        self.bytes += events.iter().map(Found::weight_bytes).sum::<u64>();
+        self.events.extend(events);
+        self.cut = Some(upto).filter(|upto| *upto < self.told);
+        Ok(())
+    }
+
+    /// The events since the last call.
+    pub(in crate::member) fn take(&mut self) -> News {
+        self.bytes = 0;
+        let told = self.cut.take().unwrap_or(self.told);
+        News { events: mem::take(&mut self.events), told }
+    }
+}
+
+impl Found {
+    pub(in crate::member) fn weight_bytes(&self) -> u64 {
+        self.record.weight_bytes() + self.prev.as_ref().map_or(0, RevRecord::weight_bytes)
+    }
+}
+
+/// Reads history, filtered by what is being watched.
+struct Reading<'a> {
+    store: &'a Store,
+    interest: &'a Interest,
+    /// Also read compacted history that has not been removed yet.
+    kept: bool,
+}
+
+impl Reading<'_> {
+    /// Reads watched events and their previous values, starting at `from` and up to roughly `limits`. Also returns the
+    /// position at which to continue.
+    fn read(&self, from: KeyRev, limits: SliceLimits) -> Result<(Vec<Found>, KeyRev), ReadError> {
+        let end = KeyRev { main: self.store.revision().next(), sub: 0 };
+        let Some(range) = &self.interest.events else { return Ok((Vec::new(), end)) };
+        let slice = if self.kept {
+            self.store.history_kept(from, range, limits)?
+        } else {
+            self.store.history(from, range, limits)?
+        };
+        let (mut events, mut bytes) = (Vec::with_capacity(slice.events.len()), 0);
+        // Private keys are hidden from clients, and only clients watch.
+        for record in slice.events.into_iter().filter(|record| !is_private(&record.key)) {
+            if bytes > 0 && bytes >= limits.bytes {
+                return Ok((events, record.rev));
+            }
+            let prev = self.prev(&record)?;
+            let found = Found { record, prev };
+            bytes += found.weight_bytes();
+            events.push(found);
+        }
+        // A watcher that starts at a future revision gets no events before it.
+        Ok((events, slice.next.min(end)))
+    }
+
+    /// The value at the revision before, unless that is compacted, as in etcd.
+    fn prev(&self, record: &RevRecord) -> Result<Option<RevRecord>, StoreError> {
+        let is_new = !record.tombstone && record.version == 1;
+        if is_new || !self.interest.wants_prev(&record.key) {
+            return Ok(None);
+        }
+        let before = KeyRev::end_of(Revision(record.rev.main.0 - 1));
+        let prev = if self.kept {
+            self.store.get_kept(&record.key, before)
+        } else {
+            self.store.get(&record.key, before)
+        };
+        match prev {
+            Ok(prev) => Ok(prev),
+            Err(ReadError::Refused(Error::Compacted(_))) => Ok(None),
+            Err(ReadError::Refused(error)) => {
+                unreachable!("a look-up of {:?} was refused: {error}", record.key)
+            }
+            Err(ReadError::Store(error)) => Err(error),
+        }
+    }
+}
+
+/// Reads one slice of the remaining events for a watcher that has received only part of a revision.
+#[cfg(feature = "grpc")]
+pub(in crate::member) fn read_owed(
+    store: &Store,
+    interest: &Interest,
+    from: KeyRev,
+) -> Result<(Vec<Found>, KeyRev), ReadError> {
+    Reading { store, interest, kept: true }.read(from, SLICE)
+}
+
+/// A history scan requested by the hub. The result goes into the inbox, in order with the reports of applied entries.
+pub(in crate::member) struct ScanQuery(pub(in crate::member) Scan);
+
+/// The result of a scan: the events and the position at which to continue, or the compacted revision as an error.
+pub(in crate::member) type Scanned = Result<(Vec<Found>, KeyRev), Revision>;
+
+impl Query for ScanQuery {
+    fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<std::sync::Arc<dyn Answered>> {
+        if store_thread.store().receive_mark().is_some() {
+            // A transfer is replacing the store, so nothing can be read.
+            store_thread.put_off(self);
+            return None;
+        }
+        let kept = self.0.is_kept();
+        let Scan { from, read, interest, heard, owed } = self.0;
+        store_thread.watch_feed.interest = interest;
+        store_thread.keep_owed(heard, owed, from.main);
+        let reading = Reading { store: store_thread.store(), interest: &read, kept };
+        match reading.read(from, SLICE) {
+            Ok(slice) => store_thread.report(Report::Scanned(Ok(slice))),
+            Err(ReadError::Refused(Error::Compacted(at))) => store_thread.report(Report::Scanned(Err(at))),
+            Err(ReadError::Refused(error)) => unreachable!("history from {from} was refused: {error}"),
+            Err(ReadError::Store(error)) => store_thread.fail(&error),
+        }
+        None
+    }
+
+    fn refuse(self: Box<Self>, error: Error) {
+        unreachable!("a scan does not ask Raft, which refused: {error}")
+    }
+}

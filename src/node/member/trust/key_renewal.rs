@@ -1,0 +1,213 @@
+//! Renewal of this member's TLS key.
+//!
+//! ```text
+//!   a quorum responds  --> create a new key --> get it signed with the CA key, locally or by another voter
+//!                      --> it replaces the old key on disk; new connections use it from now on
+//!                      --> Identify: the member table has the new key, and the old one is revoked
+//! ```
+//!
+//! A renewal that is interrupted before the new key is installed changes nothing. After that point it always completes.
+//! A peer that does not know the new key yet accepts it because the old key signed it (`peer`), and
+//! `go_on_with_renewal` retries until the member table is updated.
+
+use std::{sync::PoisonError, time::Duration};
+
+use async_io::Timer;
+use solder_base::types::{Bytes, Command, Error, KeyRange, LeaseId, MemberRow, NodeId, hex, step};
+
+use crate::{
+    member::{
+        engine::{accesses::RENEWAL, core::Core, event_loop::Engine, handle::Member},
+        requests::own_keys::{delete, put},
+        threads::access_feed::ACCESSES,
+    },
+    peer::{BoardTls, NextKey},
+};
+
+/// How long to wait for another member to renew its key. It is below the CLI's timeout of 5 s.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(4);
+
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// Why a key was not renewed.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
+pub enum RenewalError {
+    /// One line that says what to do.
+    Refused(String),
+    #[from]
+    Failed(Error),
+}
+
+impl Member {
+    /// Makes a new key for this member. Returns its SHA-256 once the member table has it.
+    pub async fn renew_key(&self) -> Result<Bytes, RenewalError> {
+        let refused = RenewalError::Refused;
+        let place = self.engine.opening.lock_arc().await;
+        self.check_renewal()?;
+        // A member that was removed, or cannot reach the others, fails here, before anything has changed.
+        self.read_barrier().await?;
+        let dir = self.engine.tls_dir();
+        let begun = smol::unblock(move || BoardTls::begin_renewal(&dir).map(|begun| (begun, place)));
+        let ((board, next), place) = begun.await.map_err(refused)?;
+        let (mut board, next, certificate) = self.certified(board, next).await.map_err(refused)?;
+        let renewed = self.engine.renewed.clone();
+        // The thread finishes even if the client disconnects.
+        let kept = smol::unblock(move || {
+            board.renew(next, &certificate)?;
+            *renewed.lock().unwrap_or_else(PoisonError::into_inner) = Some(board);
+            Ok(place)
+        });
+        let _place = kept.await.map_err(refused)?;
+        self.engine.take_renewed();
+        self.tell_key().await?;
+        step("renewal: told");
+        Ok(self.engine.own_key().unwrap_or_default())
+    }
+
+    /// Asks the member `id` to renew its key, and returns the SHA-256 of the new key.
+    pub async fn renew_key_of(&self, id: NodeId) -> Result<Bytes, RenewalError> {
+        if id == self.id() {
+            return self.renew_key().await;
+        }
+        let key_of = |core: &Core| core.member_table.row(id).map(|row| row.key.clone());
+        let Some(before) = self.engine.look(|core| key_of(core)) else {
+            return Err(Error::MemberNotFound.into());
+        };
+        let row = renewal_key(id);
+        self.change(Vec::new(), vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
+        let refusal = |core: &Core| core.accesses.renewal(id).filter(|why| !why.is_empty()).cloned();
+        let ended = |core: &mut Core| key_of(core).as_ref() != Some(&before) || refusal(core).is_some();
+        self.engine.until_within(ANSWERED_WITHIN, ended).await;
+        let (key, why) = self.engine.look(|core| (key_of(core), refusal(core)));
+        // Delete the request, so that an offline member does not act on it when it returns much later.
+        self.change(Vec::new(), vec![delete(KeyRange::single(&*row))]).await?;
+        match (key, why) {
+            (Some(key), _) if key != before => Ok(key),
+            (_, Some(why)) => Err(RenewalError::Refused(String::from_utf8_lossy(&why).into_owned())),
+            _ => Err(RenewalError::Refused(format!(
+                "{} has not renewed its key within {} s: it is off or cannot be reached, or its build is older. Run `solder member \
+                 renew-key` on that board",
+                self.engine.look(|core| core.member_table.name(id).to_owned()),
+                ANSWERED_WITHIN.as_secs()
+            ))),
+        }
+    }
+
+    /// Background task that renews the key when another member requests it.
+    pub(in crate::member) async fn renew_when_asked<T>(&self) -> T {
+        let me = self.id();
+        loop {
+            self.until_accesses(|core| core.accesses.renewal(me).is_some_and(|why| why.is_empty())).await;
+            let told = match self.renew_key().await {
+                Ok(_) => self.change(Vec::new(), vec![delete(KeyRange::single(&*renewal_key(me)))]).await,
+                Err(error) => {
+                    let why = match error {
+                        RenewalError::Refused(why) => why,
+                        RenewalError::Failed(error) => error.to_string(),
+                    };
+                    log::warn!("another board has asked this one to renew its key, which failed: {why}");
+                    let why = put(renewal_key(me), why.into_bytes().into(), LeaseId::NONE);
+                    self.change(Vec::new(), vec![why]).await
+                }
+            };
+            if let Err(error) = told {
+                log::debug!("the renewal of this board's key is not reported yet: {error}");
+                Timer::after(AGAIN_AFTER).await;
+            }
+        }
+    }
+
+    fn check_renewal(&self) -> Result<(), RenewalError> {
+        let refused = |why: &str| Err(RenewalError::Refused(why.into()));
+        if !self.engine.trust.borrow().as_ref().is_some_and(BoardTls::has_certificate) {
+            return refused(
+                "this member has no key of its own to renew: it uses the files of --peer-cert-file and --peer-key-file, which \
+                 may be replaced while it runs, or its peers use no TLS",
+            );
+        }
+        if self.engine.look(|core| core.member_table.cluster.forming != 0) {
+            return refused("this cluster is being founded: renew keys once all its boards have joined");
+        }
+        let command = identify(self, Bytes::new());
+        if self.engine.look(|core| core.is_known_to_all(&command)) {
+            Ok(())
+        } else {
+            Err(Error::NotCapable.into())
+        }
+    }
+
+    /// Signs the new key locally if this board has the CA key. Otherwise asks a voter to sign it.
+    async fn certified(&self, board: BoardTls, next: NextKey) -> Result<(BoardTls, NextKey, Bytes), String> {
+        if !board.has_ca_key() {
+            let asked = self.engine.with_peers(|peers| Ok(peers.ask_certificate(next.public_key())))?;
+            let certificate = asked.await?;
+            return Ok((board, next, certificate));
+        }
+        let me = self.id();
+        let signed = smol::unblock(move || {
+            let certificate = board.certify(&next.public_key(), me)?;
+            Ok((board, next, certificate))
+        });
+        signed.await
+    }
+
+    /// Finishes an interrupted renewal.
+    pub(super) async fn go_on_with_renewal(&self) {
+        let Some(_place) = self.engine.opening.try_lock_arc() else { return };
+        self.engine.take_renewed();
+        if self.has_leader()
+            && let Err(error) = self.tell_key().await
+        {
+            log::debug!("cannot register this board's key with the cluster yet: {error}");
+        }
+    }
+
+    /// Puts this board's key into the member table.
+    async fn tell_key(&self) -> Result<(), Error> {
+        let me = self.id();
+        let Some(key) = self.engine.own_key() else { return Ok(()) };
+        let listed = self.engine.look(|core| core.member_table.row(me).map(|row| row.key.clone()));
+        let Some(old) = listed.filter(|listed| *listed != key) else { return Ok(()) };
+        self.engine.propose(&identify(self, key.clone())).await?;
+        let hash = hex(&key);
+        if old.is_empty() {
+            log::info!("this board's TLS key is registered with the cluster: SHA-256 {hash}")
+        } else {
+            log::info!("TLS key renewed, old key revoked: new SHA-256 {hash}")
+        }
+        Ok(())
+    }
+}
+
+fn renewal_key(member: NodeId) -> String {
+    format!("{ACCESSES}{RENEWAL}{member}")
+}
+
+/// Builds the command that registers `key`. If the member's row already has a key, its hardware ID is kept as it is. An
+/// ID that was cleared because another board has the same one must not be restored.
+fn identify(member: &Member, key: Bytes) -> Command {
+    let me = member.id();
+    let has_key = |row: &&MemberRow| !row.key.is_empty();
+    let known =
+        member.engine.look(|core| core.member_table.row(me).filter(has_key).map(|row| row.board.clone()));
+    let options = &member.engine.options;
+    let mark = || options.reach.as_ref().map(|reach| options.hardware.mark(reach.port()));
+    let board = known.or_else(mark).unwrap_or_default();
+    Command::Identify { member: me, key, board }
+}
+
+impl Engine {
+    /// Starts using a renewed key that another thread has written to disk.
+    fn take_renewed(&self) {
+        let renewed = self.renewed.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if renewed.is_some() {
+            *self.trust.borrow_mut() = renewed;
+        }
+    }
+
+    /// Returns the key hash that belongs in the member table, or `None` if this board has no certified key.
+    fn own_key(&self) -> Option<Bytes> {
+        let trust = self.trust.borrow();
+        trust.as_ref().filter(|tls| tls.has_certificate()).map(BoardTls::key_hash)
+    }
+}

@@ -1,0 +1,56 @@
+//! The join protocol, with which a member authenticates and admits a new board.
+//!
+//! ```text
+//!   joining board                              a member
+//!   TLS, no certificate  ------------------>   shows member.crt, ca.crt
+//!   checks ca.crt against the URL's fingerprint, if it has one
+//!   greeting: join; no ids  ---------------->
+//!                         <-----------------   greeting
+//!   Proof: token, signature  --------------->  checks that it was made with the secret of that token
+//!   checks it with the public key     <-----   Proof: HMAC, or Refused
+//!   JoinRequest  --------------------------->  admits the board, through Raft
+//!                         <-----------------   JoinAnswer                              both close
+//! ```
+//!
+//! - The URL's secret is never sent, and a proof is valid only on its own connection (`join_proof`). So a man in the
+//!   middle, who has two separate connections, gains nothing.
+//! - The joining board reveals nothing about itself until the member has proven that it knows the secret. The member
+//!   does nothing for the board until the board has proven the same.
+//! - The joining board counts as a stranger until its proof is verified. It then takes one of a few slots reserved for
+//!   joins, so that it does not evict strangers.
+//! - Every step has a size limit and a timeout (`limits`).
+//!
+//! Tokens, IDs and the member table are handled behind the `Reception` trait.
+
+mod member;
+mod newcomer;
+
+use solder_base::types::Bytes;
+
+pub(in crate::peer) use self::member::Joining;
+pub use self::newcomer::{Joiner, Reached};
+
+/// The credentials in a join URL.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Pass({token})")]
+pub struct Pass {
+    /// Tells members which secret is meant. The token itself is not secret.
+    pub token: String,
+    pub secret: [u8; 16],
+    /// SHA-256 of the CA certificate. `None`: the URL was made before the CA existed.
+    pub pin: Option<Bytes>,
+}
+
+/// Why a join attempt got no authenticated response. Each text is one line that gives the problem and the fix.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub enum JoinError {
+    /// There was no response, or it was not a join response. A retry may help.
+    Unreachable(String),
+    /// The other board does not belong to the URL's cluster.
+    WrongPin(String),
+    /// One side does not know the secret.
+    NotProven(String),
+    /// Joining this way will not work.
+    Refused(String),
+}

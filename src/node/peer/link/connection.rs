@@ -1,0 +1,134 @@
+//! The part of a connection that other tasks use while its session runs.
+
+use std::{
+    cell::Cell,
+    time::{Duration, Instant},
+};
+
+use solder_base::{signal::Signal, types::Start};
+use solder_core::raft::Memory;
+
+use crate::peer::{
+    protocol::{Bye, Greeting},
+    tls::Shown,
+};
+
+/// The greetings of both sides.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::peer) struct Greetings {
+    pub(in crate::peer) mine: Greeting,
+    pub(in crate::peer) theirs: Greeting,
+}
+
+/// A handle to a running session. Other tasks use it to wake the writer, queue pings and close the connection.
+#[derive(Debug, Default)]
+pub(in crate::peer) struct Connection {
+    pub(in crate::peer) number: u64,
+    pub(in crate::peer) is_dialled: bool,
+    /// The keys that the other side presented in the TLS handshake.
+    pub(in crate::peer) shown: Option<Shown>,
+    /// Identifies the current run of the other side's process.
+    pub(in crate::peer) start: Start,
+    /// The longest payload that the other side accepts.
+    pub(in crate::peer) frame_bytes_max: u32,
+    /// `Memory::relays` of the other side.
+    pub(super) relays: bool,
+    pub(super) reports_conditions: bool,
+    /// The other side has sent a ping since the last beat.
+    pub(in crate::peer) was_pinged: Cell<bool>,
+    /// Raised when there is something to write.
+    pub(in crate::peer) work: Signal,
+    pub(super) ending: Signal,
+    bye: Cell<Option<Bye>>,
+    ping: Cell<Option<u64>>,
+    pub(super) pong: Cell<Option<u64>>,
+    asked: Cell<Option<(u64, Instant)>>,
+    pings: Cell<u64>,
+    /// A message was sent or received since the last beat.
+    pub(super) has_moved: Cell<bool>,
+    idle_beats: Cell<u32>,
+    /// The values of `Memory::is_of_two` and `Memory::is_old` that the other side was last sent.
+    told: Cell<(bool, bool)>,
+}
+
+impl Connection {
+    pub(super) fn new(
+        number: u64,
+        is_dialled: bool,
+        greetings: &Greetings,
+        shown: Option<Shown>,
+    ) -> Connection {
+        let Greetings { mine, theirs } = greetings;
+        Connection {
+            number,
+            is_dialled,
+            shown,
+            start: theirs.start,
+            frame_bytes_max: theirs.frame_bytes_max,
+            relays: theirs.memory.relays,
+            reports_conditions: theirs.reports_conditions,
+            told: Cell::new((mine.memory.is_of_two, mine.memory.is_old)),
+            ..Connection::default()
+        }
+    }
+
+    /// Closes the connection and sends the reason to the other side. Only the first call has an effect.
+    pub(in crate::peer) fn end(&self, why: Bye) {
+        if self.bye.get().is_none() {
+            self.bye.set(Some(why));
+            self.work.raise();
+            self.ending.raise();
+        }
+    }
+
+    pub(super) fn bye(&self) -> Option<Bye> {
+        self.bye.get()
+    }
+
+    /// Queues a ping for the next write. It replaces any ping that is still queued.
+    pub(in crate::peer) fn ask(&self, number: u64) {
+        self.ping.set(Some(number));
+        self.work.raise();
+    }
+
+    /// Measures the round trip. Each ping has its own number, so that a late pong is not mistaken for a fast one.
+    pub(in crate::peer) fn ping(&self) {
+        self.pings.set(self.pings.get() + 1);
+        self.ask(self.pings.get());
+    }
+
+    pub(in crate::peer) fn answer(&self, number: u64) {
+        self.was_pinged.set(true);
+        self.pong.set(Some(number));
+        self.work.raise();
+    }
+
+    pub(super) fn take_ping(&self) -> Option<u64> {
+        let number = self.ping.take()?;
+        self.asked.set(Some((number, Instant::now())));
+        Some(number)
+    }
+
+    /// Handles a pong. Returns the round-trip time if the pong matches the latest ping.
+    pub(in crate::peer) fn answered(&self, number: u64) -> Option<Duration> {
+        let (asked, at) = self.asked.get()?;
+        (asked == number).then(|| {
+            self.asked.set(None);
+            at.elapsed()
+        })
+    }
+
+    /// Whether a `Reminder` must be sent because these flags changed, and records them as sent. Always false for older
+    /// versions that report no `Start`, because they cannot decode that frame.
+    pub(super) fn is_news(&self, memory: &Memory) -> bool {
+        let news = (memory.is_of_two, memory.is_old);
+        self.start != Start::NONE && self.told.replace(news) != news
+    }
+
+    /// Counts a timer tick, and returns the number of consecutive ticks without a message.
+    pub(in crate::peer) fn beat(&self) -> u32 {
+        let idle = if self.has_moved.take() { 0 } else { self.idle_beats.get() + 1 };
+        self.idle_beats.set(idle);
+        idle
+    }
+}

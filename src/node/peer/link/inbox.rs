@@ -1,0 +1,96 @@
+//! The queue of events from peers to the engine.
+
+use std::{
+    cell::{Cell, RefCell},
+    future::poll_fn,
+    mem,
+    task::{Poll, Waker},
+};
+
+use solder_base::types::NodeId;
+use solder_core::{raft::Memory, replica::PeerMessage};
+
+use crate::peer::protocol::Refusal;
+
+/// Events that peers cause.
+#[derive(Debug)]
+pub enum PeerEvent {
+    Received(PeerMessage),
+    /// The peer has connected, and reports what it remembers about this board. This event precedes all its messages.
+    Greeted {
+        by: NodeId,
+        memory: Memory,
+    },
+    /// The peer now has an urgent connection, and had none before.
+    Met(NodeId),
+    /// The peer closed the last urgent connection, so its process has exited or is about to. A network failure does not
+    /// cause this event.
+    Lost(NodeId),
+    /// A member rejects or closes this board's connections for a non-transient reason. Sent once for each reason.
+    Refused {
+        by: NodeId,
+        reason: Refusal,
+    },
+    /// A caller from this cluster knows this board's ID with a different incarnation (data directory). The caller is
+    /// not necessarily a member.
+    Disowned {
+        by: NodeId,
+        /// The caller knows a leader, so its cluster has a quorum.
+        is_led: bool,
+    },
+    /// A member now belongs to another cluster, because it was recovered. Sent at each attempt to connect to it.
+    Left(NodeId),
+    /// A board of the cluster that this one was recovered from has tried to connect.
+    FormerPeer {
+        address: std::net::IpAddr,
+        has_leader: bool,
+    },
+}
+
+/// The events of all peers, waiting for the engine. Sessions stop reading while the size limit is reached.
+#[derive(Default)]
+pub(in crate::peer) struct Inbox {
+    events: RefCell<Vec<PeerEvent>>,
+    bytes: Cell<u64>,
+    bytes_max: u64,
+    waker: RefCell<Option<Waker>>,
+    for_room: RefCell<Vec<Waker>>,
+}
+
+impl Inbox {
+    pub(super) fn new(bytes_max: u64) -> Inbox {
+        Inbox { bytes_max, ..Inbox::default() }
+    }
+
+    pub(in crate::peer) fn push(&self, event: PeerEvent, bytes: u64) {
+        self.bytes.set(self.bytes.get() + bytes);
+        self.events.borrow_mut().push(event);
+        if let Some(waker) = self.waker.borrow_mut().take() {
+            waker.wake();
+        }
+    }
+
+    /// Waits until the inbox is below its limit. One more message of any size may then be pushed.
+    pub(in crate::peer) async fn room(&self) {
+        poll_fn(|context| {
+            if self.bytes.get() < self.bytes_max {
+                return Poll::Ready(());
+            }
+            self.for_room.borrow_mut().push(context.waker().clone());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Takes all events, in the order in which each connection received them. `waker` is woken once when more arrive.
+    pub(in crate::peer) fn take(&self, into: &mut Vec<PeerEvent>, waker: &Waker) {
+        *self.waker.borrow_mut() = Some(waker.clone());
+        self.bytes.set(0);
+        if into.is_empty() {
+            mem::swap(&mut *self.events.borrow_mut(), into)
+        } else {
+            into.append(&mut self.events.borrow_mut())
+        }
+        self.for_room.borrow_mut().drain(..).for_each(Waker::wake);
+    }
+}

@@ -1,0 +1,55 @@
+//! Binds the sockets on which this board accepts peer connections.
+
+use std::{
+    io,
+    net::{SocketAddr, TcpListener, ToSocketAddrs},
+};
+
+use async_io::Async;
+use solder_base::{input::Url, system};
+
+/// A bound address.
+pub struct PeerListener {
+    pub(in crate::peer) socket: Async<TcpListener>,
+    pub(in crate::peer) is_tls: bool,
+    address: SocketAddr,
+}
+
+impl PeerListener {
+    /// The error is one line that says what to do.
+    pub fn bind(url: &Url) -> Result<PeerListener, String> {
+        PeerListener::with(url, system::listen)
+    }
+
+    /// Like `bind`, but also works for an address that this board does not have yet. Peers can connect once the address
+    /// is assigned.
+    pub fn bind_early(url: &Url) -> Result<PeerListener, String> {
+        PeerListener::with(url, system::listen_early)
+    }
+
+    fn with(url: &Url, listen: fn(SocketAddr) -> io::Result<TcpListener>) -> Result<PeerListener, String> {
+        let bound = bind(url, listen)
+            .map_err(|error| system::explain_bind_error(url, "--listen-peer-urls", &error))?;
+        if !url.is_tls && !url.is_loopback() {
+            log::warn!(
+                "peers are listened to at {url} without TLS: any machine that reaches it can read and change everything; use \
+                 https:// with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
+            );
+        }
+        Ok(bound)
+    }
+
+    /// The bound address, with the port that the system chose if port 0 was requested.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+fn bind(url: &Url, listen: fn(SocketAddr) -> io::Result<TcpListener>) -> io::Result<PeerListener> {
+    let addresses = (url.host.as_str(), url.port).to_socket_addrs()?;
+    // Like Go programs, bind a name by its IPv4 address if it has one.
+    let address = addresses.min_by_key(SocketAddr::is_ipv6).ok_or(io::ErrorKind::AddrNotAvailable)?;
+    let socket = listen(address)?;
+    let address = socket.local_addr()?;
+    Ok(PeerListener { socket: Async::new(socket)?, is_tls: url.is_tls, address })
+}

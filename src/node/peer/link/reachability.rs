@@ -1,0 +1,119 @@
+//! Reports to users how long a peer has been unreachable, at which addresses, and why.
+
+use std::{io, time::Duration};
+
+use solder_base::{input::Url, types::NodeId};
+
+use super::{Peer, dial::Trouble};
+
+/// Whether one peer can be reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerReach {
+    pub id: NodeId,
+    /// How long the peer has been disconnected. `None` if it is connected.
+    pub unreached_for: Option<Duration>,
+    /// How long this board has been trying to connect. `None` if the peer is connected or needs no permanent
+    /// connection.
+    pub tried_for: Option<Duration>,
+    /// Each address with the error of its last attempt, or `None` if it was not tried. Addresses that belong to another
+    /// board come last.
+    pub attempts: Vec<(Url, Option<String>)>,
+}
+
+impl Peer {
+    pub(in crate::peer) fn reach(&self) -> PeerReach {
+        let is_connected = self.active_since.get().is_some();
+        let failures = self.failures.borrow();
+        let reason = |url: &Url| failures.iter().find(|(at, _)| at == url).map(|(_, why)| why.clone());
+        let urls = self.urls.borrow();
+        // Addresses that another board has taken are no longer dialled, but they still explain the failure.
+        let taken = failures.iter().filter(|(at, _)| !urls.contains(at));
+        let taken = taken.map(|(at, why)| (at.clone(), Some(why.clone())));
+        let unreached_for = (!is_connected).then(|| self.inactive_since.get().elapsed());
+        let kept_for = self.is_kept.get().then(|| self.kept_since.get().elapsed());
+        PeerReach {
+            id: self.id,
+            unreached_for,
+            tried_for: unreached_for.zip(kept_for).map(|(unreached, kept)| unreached.min(kept)),
+            attempts: urls.iter().map(|url| (url.clone(), reason(url))).chain(taken).collect(),
+        }
+    }
+
+    /// Replaces the peer's URLs. Returns whether they changed.
+    pub(in crate::peer) fn set_urls(&self, urls: Vec<Url>) -> bool {
+        self.failures.borrow_mut().retain(|(at, _)| urls.contains(at));
+        let before = self.urls.replace(urls);
+        before != *self.urls.borrow()
+    }
+
+    /// Keeps the reason of a failed attempt, one for each address.
+    pub(super) fn note_failure(&self, url: &Url, trouble: &Trouble) {
+        let mut failures = self.failures.borrow_mut();
+        failures.retain(|(at, _)| at != url);
+        failures.push((url.clone(), trouble.brief(url)));
+    }
+}
+
+impl Trouble {
+    /// The reason in a few words, without the address.
+    fn brief(&self, url: &Url) -> String {
+        match self {
+            Trouble::Link(error) => brief(url.is_tls, error),
+            Trouble::Late => "timed out".to_owned(),
+            Trouble::Wiped => "the board there has other data than this member had".to_owned(),
+            Trouble::WrongKey => "another board answers there".to_owned(),
+            Trouble::Other(id) => format!("member {id} answers there"),
+            Trouble::Left => "it belongs to another cluster now".to_owned(),
+            Trouble::Refused { text, .. } => text.clone(),
+        }
+    }
+}
+
+fn brief(is_tls: bool, error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
+        io::ErrorKind::TimedOut => "timed out".to_owned(),
+        io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable => "no route to it".to_owned(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
+            "the connection was closed there".to_owned()
+        }
+        kind => {
+            let text = error.to_string();
+            let text = text.split(" (os error").next().unwrap_or(&text);
+            let is_handshake = is_tls && kind == io::ErrorKind::InvalidData;
+            if is_handshake { format!("TLS: {text}") } else { text.to_owned() }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reasons_of_failed_attempts() {
+        let peer = Peer::new(NodeId(2), NodeId(1), 1 << 20);
+        let url = |url| Url::parse(url).expect("a URL");
+        let (plain, tls) = (url("http://10.0.0.2:2380"), url("https://10.0.0.2:2380"));
+        peer.set_urls(vec![plain.clone(), tls.clone()]);
+        let os = io::Error::from_raw_os_error;
+        peer.note_failure(&plain, &Trouble::Link(os(113)));
+        peer.note_failure(&plain, &Trouble::Link(os(111)));
+        let handshake = io::Error::new(io::ErrorKind::InvalidData, "unknown issuer");
+        peer.note_failure(&tls, &Trouble::Link(handshake));
+        let reach = peer.reach();
+        assert!(reach.unreached_for.is_some());
+        let reasons = [(plain, "connection refused"), (tls.clone(), "TLS: unknown issuer")];
+        assert_eq!(reach.attempts, reasons.map(|(url, why)| (url, Some(why.to_owned()))));
+        // The reason is dropped with its address.
+        let new = url("http://10.0.0.3:2380");
+        assert!(peer.set_urls(vec![new.clone(), tls.clone()]));
+        peer.note_failure(&tls, &Trouble::Late);
+        assert_eq!(peer.reach().attempts, [(new, None), (tls.clone(), Some("timed out".to_owned()))]);
+        // The reason is kept if another board has taken the address, although it is no longer dialled.
+        peer.note_failure(&tls, &Trouble::Other(NodeId(3)));
+        peer.urls.borrow_mut().pop();
+        let reach = peer.reach();
+        assert_eq!(reach.attempts[1], (tls, Some("member 3 answers there".to_owned())));
+    }
+}

@@ -1,0 +1,112 @@
+//! The peer transport: carries messages between members over TCP or TLS.
+//!
+//! ```text
+//!   Peers::send --> Peer --+--> Lane urgent: Queue --> session ==> TCP or TLS ==> its board
+//!                          +--> Lane bulk:   Queue --> session ==> TCP or TLS ==>
+//!   Peers::take <-- Inbox <----------------------------- session <== both ways
+//! ```
+//!
+//! | layer, from the top | holds |
+//! |---|---|
+//! | `peers`, `accept` | the public interface; accepts connections and dispatches each by the purpose in its greeting |
+//! | `exchange` | short-lived connections for one request: the member list, the CA key, a certificate, joining |
+//! | `link` | long-lived connections: dialling, queues, sessions |
+//! | `tls` | keys and certificates of boards, certificate verification, handshakes on a dedicated thread |
+//! | `protocol` | the wire format of greetings and frames, and limits; no sockets |
+//!
+//! A layer imports only those below it: see `tests/project/layers.rs`.
+//!
+//! - Sending never blocks. Each peer has its own queues. If a queue is full, messages are dropped and counted (see
+//!   `queue`).
+//! - Each peer has two *lanes*, urgent and bulk, with separate connections. So a heartbeat never waits behind a large
+//!   transfer. An Append that is too large for the urgent lane uses the bulk lane. Later Appends follow it there until
+//!   the peer confirms that it has received them all (see `peer`).
+//! - A connection carries messages both ways, whichever side dialled. So a board whose new address is unknown to the
+//!   others still receives responses on the connections that it dialled.
+//! - If both sides dial at the same time, both send on the connection that the member with the smaller ID dialled. The
+//!   other connection goes idle, and the side that dialled it closes it. This keeps the two sides from repeatedly
+//!   closing each other's connections.
+//! - Voters keep urgent connections to each other open (`MemberAddress::is_kept`). All other connections are opened on
+//!   demand and closed when idle, so a hundred learners do not connect to each other.
+//! - Each connection starts with a *greeting*, the protocol's hello message, which is limited in time and size. No
+//!   messages are read until the greeting shows that the sender is a member of this cluster (see `greeting`).
+//! - If the member table lists a key for a member, the member must present that key on every connection, in either
+//!   direction, before anything it sends is trusted. A successor key signed by the listed key is also accepted
+//!   (`identity::handover`).
+//! - TCP detects failed links. Each side sends a ping or pong about every `Limits::beat`, and the connection fails if
+//!   data is not acknowledged within `Limits::silence_timeout`. Raft detects a peer that is connected but hangs.
+//! - The engine is notified immediately of a new connection (`PeerEvent::Met`), and of a peer process that exited and
+//!   thereby closed its connections (`PeerEvent::Lost`).
+//!
+//! An idle connection uses about 15 KB, including its share of the peer and the dial task but not the kernel's socket
+//! memory. TLS adds at most 28 KB. An active connection also holds up to 32 KB of pending writes, the frame being read
+//! or written, and the lane's queue, which shares its entries with the Raft log.
+//!
+//! This module does not interpret messages or decide which boards to admit. It uses threads only for handshakes and
+//! other blocking work, and the disk only for keys and certificates.
+
+mod accept;
+mod exchange;
+mod link;
+mod peers;
+mod protocol;
+mod tls;
+
+use std::collections::BTreeSet;
+
+use solder_base::types::{Bytes, NodeId};
+
+pub use self::{
+    exchange::{
+        join::{JoinError, Joiner, Pass, Reached},
+        member_query::Asker,
+    },
+    link::{LocalBoxFuture, PeerEvent, PeerFigures, PeerListener, PeerReach, Reception, RoundTrips, Totals},
+    peers::{Options, Peers},
+    protocol::{
+        BadFrame, BadGreeting, Bye, CaKey, FRAME_HEADER_BYTES, Frame, GREETING_BYTES, GREETING_BYTES_MAX,
+        GREETING_HEAD_BYTES, Greeting, JoinAnswer, JoinFrame, JoinRequest, Limits, ListedMember,
+        ListenerRequest, MemberList, NoProof, Purpose, Refusal, VERSIONS, join_proof::Known,
+    },
+    tls::{BoardTls, CaCopy, ListenerTls, NextKey, Tls, TlsFiles},
+};
+
+/// The address of a peer.
+pub use solder_base::input::Url as PeerUrl;
+pub use solder_base::tls::Validity;
+
+/// The members of the cluster, as far as this board knows them.
+#[derive(Clone, Debug, Default)]
+pub struct PeerTable {
+    /// All members. This board's own entry is ignored.
+    pub members: Vec<MemberAddress>,
+    /// Ids that are never accepted again.
+    pub removed: BTreeSet<NodeId>,
+    /// All members including this one, as returned to boards that request the member list.
+    pub member_list: Vec<ListedMember>,
+    /// Whether to accept *guests*: members of this cluster that are neither listed nor removed. Non-leaders must accept
+    /// them, because their list may not include a new leader yet, and only that leader can send the newer list. A
+    /// leader's list is always current.
+    pub takes_guests: bool,
+    /// This board knows a leader.
+    pub is_led: bool,
+}
+
+/// How to reach and authenticate one member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberAddress {
+    pub id: NodeId,
+    pub urls: Vec<PeerUrl>,
+    /// Keep an urgent connection to it, even if there is nothing to send: both members vote.
+    pub is_kept: bool,
+    /// The random ID of the member's data directory, or 0 if it is not published yet. A greeting with a different
+    /// incarnation is rejected.
+    pub incarnation: u64,
+    /// SHA-256 of the member's public key, which each of its connections must present. Empty if the member is
+    /// authenticated by certificate files, or not at all.
+    pub key: Bytes,
+    /// The member may receive the CA key, because it is a voter or the leader is about to promote it.
+    pub votes: bool,
+    /// Keep the bulk connection open too. The member sends its store to this board, and may be unable to dial it.
+    pub fills: bool,
+}

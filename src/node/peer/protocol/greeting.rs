@@ -1,0 +1,515 @@
+//! The greeting, which each side sends first on a connection. It identifies the sender and the receiver, and says what
+//! the sender supports.
+//!
+//! ```text
+//! | 0     | 8      | 10     | 12      | 14      | 15      | 16      | 24   | 32 | 40              | 44          |
+//! | magic | length | lowest | highest | purpose | verdict | cluster | from | to | frame_bytes_max | incarnation |
+//! | known_as | is_led | start  | your_start | term | index | last  | flags | last_candidacy | crc32 |
+//! | 52       | 60     | 61     | 77         | 93   | 101   | 109   | 125   | 126            | 134   |
+//!
+//! magic "SolderPe"; all numbers little endian; `length` covers the whole greeting and is 138 in this version. Older
+//! versions end after `incarnation`, `is_led` or `flags`. Newer versions may add fields before the CRC, which is
+//! always last and covers everything before it.
+//! lowest, highest   protocol versions that the sender supports; the highest common one is used
+//! purpose           0 urgent, 1 bulk, 2 ask: a non-member (cluster, from and to are 0) requests the member list,
+//!                   3 join: a non-member asks to join, 4 authority: a voter requests the CA key,
+//!                   5 certificate: a member requests a certificate
+//! verdict           0 in the first greeting and in a response that accepts; otherwise the reason for rejecting
+//! frame_bytes_max   the longest frame payload that the sender accepts
+//! incarnation       a random ID created with the sender's data directory; it changes if the disk is wiped
+//! known_as          the receiver's incarnation as the sender knows it; 0: unknown
+//! is_led            1: the sender knows a leader, so its cluster has a quorum
+//! start             the current run of the sender's process: number and mark, 8 bytes each; 0: not tracked
+//! your_start, term, index   what the sender remembers about the receiver (see `raft::Memory`); 0: nothing
+//! last              the term and index of the last entry in the sender's log
+//! flags             1: as far as the sender knows, the receiver is one of exactly two voters
+//!                   2: the sender's storage was rolled back, so it does not vote
+//!                   4: the sender supports the relay messages for learners
+//!                   8: the entry at `index` is from `term`
+//!                   16: the sender supports `Question::Conditions`
+//! last_candidacy    the highest term in which the sender may have been a candidate
+//!
+//! Example: member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection to member 2, accepting
+//! frames of 4 MiB. It knows member 2 with incarnation 7, second start, term 6 and index 40, as one of two voters.
+//! Its own log ends at 41@7, and it is the leader of term 7.
+//!   53 6f 6c 64 65 72 50 65 8a 00 01 00 01 00 00 00  magic, 138, versions 1 to 1, urgent, accepted
+//!   05 00 00 00 00 00 00 00 01 00 00 00 00 00 00 00  cluster, from
+//!   02 00 00 00 00 00 00 00 00 00 40 00              to, frame_bytes_max
+//!   09 00 00 00 00 00 00 00                          incarnation
+//!   07 00 00 00 00 00 00 00 01                       known_as, is_led
+//!   03 00 00 00 00 00 00 00 33 00 00 00 00 00 00 00  start
+//!   02 00 00 00 00 00 00 00 22 00 00 00 00 00 00 00  your_start
+//!   06 00 00 00 00 00 00 00 28 00 00 00 00 00 00 00  term, index
+//!   07 00 00 00 00 00 00 00 29 00 00 00 00 00 00 00  last
+//!   01                                               flags
+//!   07 00 00 00 00 00 00 00                          last_candidacy
+//!   61 5b a5 e6                                      crc32
+//! ```
+//!
+//! The dialling side sends its greeting first. Nothing else is read until both greetings have been checked.
+
+use std::ops::RangeInclusive;
+
+use solder_base::types::{ClusterId, EntryId, Index, NodeId, Start, Term};
+use solder_core::raft::Memory;
+
+const MAGIC: &[u8; 8] = b"SolderPe";
+
+/// The length of the greeting that this version sends.
+pub const GREETING_BYTES: usize = 138;
+
+/// The length of the greeting that the oldest versions send.
+const GREETING_BYTES_MIN: usize = 56;
+
+/// The longest greeting that a future version may send. No more than this is read from a stranger.
+pub const GREETING_BYTES_MAX: usize = 256;
+
+/// The greeting's beginning up to the end of its length field.
+pub const GREETING_HEAD_BYTES: usize = 10;
+
+/// The supported protocol versions. `frame` describes them.
+pub const VERSIONS: RangeInclusive<u16> = 1..=1;
+
+/// The first message from each side of a connection. The module documentation describes the fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Greeting {
+    pub lowest: u16,
+    pub highest: u16,
+    pub purpose: Purpose,
+    pub verdict: Option<Refusal>,
+    pub cluster: ClusterId,
+    pub from: NodeId,
+    pub to: NodeId,
+    pub frame_bytes_max: u32,
+    pub incarnation: u64,
+    pub known_as: u64,
+    pub is_led: bool,
+    pub reports_conditions: bool,
+    /// Identifies the current run of the sender's process.
+    pub start: Start,
+    /// What the sender remembers about the receiver, and its own Raft state.
+    pub memory: Memory,
+}
+
+/// What a connection is for. The order of the variants is part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum Purpose {
+    /// For messages that must not wait: votes, heartbeats, appends of ordinary size.
+    #[display("urgent")]
+    Urgent,
+    /// For messages that may take their time: catching up, and single large entries.
+    #[display("bulk")]
+    Bulk,
+    /// A non-member requests the member list. See `exchange::member_query`.
+    #[display("asking")]
+    Ask,
+    /// A non-member asks to join. See `exchange::join`.
+    #[display("joining")]
+    Join,
+    /// A voter asks another for the CA key. See `exchange::ca_key`.
+    #[display("authority")]
+    CaKey,
+    /// A member requests a certificate for a renewed key or for HTTPS. See `exchange::certificate`.
+    #[display("certificate")]
+    Certificate,
+}
+
+impl Purpose {
+    /// The purposes of long-lived connections between members.
+    pub(in crate::peer) const LANES: [Purpose; 2] = [Purpose::Urgent, Purpose::Bulk];
+}
+
+/// Why a connection is rejected. The numeric codes are part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// There is no common version.
+    Version,
+    OtherCluster,
+    /// The caller wanted to reach a different member.
+    WrongMember,
+    /// The caller was permanently removed from the cluster.
+    Removed,
+    /// The caller is not a member, and the rejecting member's table is known to be current.
+    NotMember,
+    /// Both sides have the same id.
+    SameMember,
+    /// Too many guests (members that are not in this board's table yet) are connected.
+    Busy,
+    /// The caller's data directory is not the one that this member had: its disk was wiped.
+    WipedDisk,
+    /// One side did not present the key that the member table lists for it.
+    WrongKey,
+    /// The caller did not present a certificate from the cluster's CA.
+    NoCertificate,
+    /// Joining needs TLS.
+    Plain,
+    /// The caller asks for the CA key, which only voters get.
+    NotVoter,
+    /// The called member does not have the CA key.
+    NoCa,
+    /// A reason that only newer versions know.
+    Unknown(u8),
+}
+
+impl Refusal {
+    fn code(self) -> u8 {
+        match self {
+            Refusal::Version => 1,
+            Refusal::OtherCluster => 2,
+            Refusal::WrongMember => 3,
+            Refusal::Removed => 4,
+            Refusal::NotMember => 5,
+            Refusal::SameMember => 6,
+            Refusal::Busy => 7,
+            Refusal::WipedDisk => 8,
+            Refusal::WrongKey => 9,
+            Refusal::NoCertificate => 10,
+            Refusal::Plain => 11,
+            Refusal::NotVoter => 12,
+            Refusal::NoCa => 13,
+            Refusal::Unknown(code) => code,
+        }
+    }
+
+    fn from_code(code: u8) -> Option<Refusal> {
+        Some(match code {
+            0 => return None,
+            1 => Refusal::Version,
+            2 => Refusal::OtherCluster,
+            3 => Refusal::WrongMember,
+            4 => Refusal::Removed,
+            5 => Refusal::NotMember,
+            6 => Refusal::SameMember,
+            7 => Refusal::Busy,
+            8 => Refusal::WipedDisk,
+            9 => Refusal::WrongKey,
+            10 => Refusal::NoCertificate,
+            11 => Refusal::Plain,
+            12 => Refusal::NotVoter,
+            13 => Refusal::NoCa,
+            code => Refusal::Unknown(code),
+        })
+    }
+
+    /// Explains the refusal to users of either board, with the next step. `caller` and `called` are the two greetings.
+    pub(in crate::peer) fn explain(self, caller: &Greeting, called: &Greeting) -> String {
+        let (caller_id, called_id) = (caller.from, called.from);
+        match self {
+            Refusal::Version => format!(
+                "member {} speaks protocol versions {} to {}, member {} {} to {}: install the newer build on both, one after \
+                 the other",
+                caller.from, caller.lowest, caller.highest, called.from, called.lowest, called.highest
+            ),
+            Refusal::OtherCluster => format!(
+                "member {} belongs to cluster {}, member {} to cluster {}: a peer URL leads to a board of another cluster, or \
+                 a board has the data of an earlier one",
+                caller.from, caller.cluster, called.from, called.cluster
+            ),
+            Refusal::WrongMember => format!(
+                "the peer URL of member {} belongs to member {}: correct it with `solder member update`",
+                caller.to, called.from
+            ),
+            Refusal::Removed => format!(
+                "member {caller_id} was removed from the cluster: to have it back, stop it, clear its whole data directory, and start it \
+                 with a URL of `solder invite`; or, where the cluster was set up by --initial-cluster, add it with `solder \
+                 member add`"
+            ),
+            Refusal::NotMember => format!(
+                "member {caller_id} is not in the cluster's list of members: start it with a URL of `solder invite`; or, where the \
+                 cluster was set up by --initial-cluster, add it with `solder member add`"
+            ),
+            Refusal::SameMember => format!(
+                "two boards are member {caller_id}: a data directory was copied, or a peer URL leads back to its own board; only one \
+                 may run"
+            ),
+            Refusal::Busy => {
+                format!(
+                    "member {called_id} has too many connections from boards that it does not know yet: it accepts more in a moment"
+                )
+            }
+            Refusal::WipedDisk => format!(
+                "member {caller_id} has already been bootstrapped, with other data than this board has: what it voted for is lost with \
+                 its disk, so it must not come back under its old id: remove it with `solder member remove {caller_id}`, clear its whole \
+                 data directory and start it with a URL of `solder invite`; or, where the cluster was set up by \
+                 --initial-cluster, add it with `solder member add`, and start it with --initial-cluster-state existing"
+            ),
+            Refusal::WrongKey => format!(
+                "the board that connects as member {caller_id} has not shown the key that the list of members has for it, nor a \
+                 certificate for that id: it is another board, or has another board's tls folder: put back the folder that it \
+                 had, or clear its data directory and let it join again"
+            ),
+            Refusal::NoCertificate => format!(
+                "member {called_id} accepts only boards that show a certificate of its cluster: reach it at an https:// peer URL, as a \
+                 board that has joined with the URL of `solder invite`"
+            ),
+            Refusal::Plain => {
+                "joining needs TLS: use a URL that `solder invite` has printed, with https://".into()
+            }
+            Refusal::NotVoter => {
+                format!("member {caller_id} is not a voter, according to member {called_id}")
+            }
+            Refusal::NoCa => {
+                format!("member {called_id} does not have the CA key itself")
+            }
+            Refusal::Unknown(code) => {
+                format!("member {called_id} refuses for reason {code}, which only newer builds know")
+            }
+        }
+    }
+}
+
+/// Why a greeting cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadGreeting {
+    /// Another protocol, or none.
+    #[error("it does not speak the peer protocol")]
+    Magic,
+    #[error("a greeting of {0} bytes")]
+    Length(u16),
+    #[error("a greeting with a wrong checksum")]
+    Checksum,
+    #[error("a greeting for the unknown purpose {0}")]
+    Purpose(u8),
+    /// The lowest version is above the highest.
+    #[error("a greeting without a version")]
+    Versions,
+}
+
+impl Greeting {
+    pub fn encode(&self) -> [u8; GREETING_BYTES] {
+        let mut bytes = [0; GREETING_BYTES];
+        bytes[..8].copy_from_slice(MAGIC);
+        bytes[8..10].copy_from_slice(&(GREETING_BYTES as u16).to_le_bytes());
+        bytes[10..12].copy_from_slice(&self.lowest.to_le_bytes());
+        bytes[12..14].copy_from_slice(&self.highest.to_le_bytes());
+        bytes[14] = self.purpose as u8;
+        bytes[15] = self.verdict.map_or(0, Refusal::code);
+        bytes[16..24].copy_from_slice(&self.cluster.0.to_le_bytes());
+        bytes[24..32].copy_from_slice(&self.from.0.to_le_bytes());
+        bytes[32..40].copy_from_slice(&self.to.0.to_le_bytes());
+        bytes[40..44].copy_from_slice(&self.frame_bytes_max.to_le_bytes());
+        bytes[44..52].copy_from_slice(&self.incarnation.to_le_bytes());
+        bytes[52..60].copy_from_slice(&self.known_as.to_le_bytes());
+        bytes[60] = self.is_led.into();
+        let Memory { start, term, index, last, is_of_two, is_old, relays, is_entry_of_term, last_candidacy } =
+            self.memory;
+        let starts = [self.start.number, self.start.mark, start.number, start.mark];
+        let places = [term.0, index.0, last.term.0, last.index.0];
+        for (place, number) in bytes[61..125].chunks_exact_mut(8).zip(starts.into_iter().chain(places)) {
+            place.copy_from_slice(&number.to_le_bytes());
+        }
+        bytes[125] = u8::from(is_of_two)
+            | u8::from(is_old) << 1
+            | u8::from(relays) << 2
+            | u8::from(is_entry_of_term) << 3
+            | u8::from(self.reports_conditions) << 4;
+        bytes[126..134].copy_from_slice(&last_candidacy.0.to_le_bytes());
+        let sum = crc32fast::hash(&bytes[..134]);
+        bytes[134..].copy_from_slice(&sum.to_le_bytes());
+        bytes
+    }
+
+    /// The length of the greeting that begins with `head`, which needs at least [`GREETING_HEAD_BYTES`].
+    pub fn length(head: &[u8]) -> Result<usize, BadGreeting> {
+        let head = head.get(..GREETING_HEAD_BYTES).ok_or(BadGreeting::Length(0))?;
+        if !head.starts_with(MAGIC) {
+            return Err(BadGreeting::Magic);
+        }
+        let length = u16::from_le_bytes([head[8], head[9]]);
+        match usize::from(length) {
+            bytes @ GREETING_BYTES_MIN..=GREETING_BYTES_MAX => Ok(bytes),
+            _ => Err(BadGreeting::Length(length)),
+        }
+    }
+
+    /// Decodes exactly as many bytes as `length` returned.
+    pub fn decode(bytes: &[u8]) -> Result<Greeting, BadGreeting> {
+        let length = Greeting::length(bytes)?;
+        let (fields, sum) = match bytes.split_last_chunk() {
+            Some((fields, sum)) if bytes.len() == length => (fields, u32::from_le_bytes(*sum)),
+            _ => return Err(BadGreeting::Length(u16::try_from(bytes.len()).unwrap_or(u16::MAX))),
+        };
+        if crc32fast::hash(fields) != sum {
+            return Err(BadGreeting::Checksum);
+        }
+        let purpose = match fields[14] {
+            0 => Purpose::Urgent,
+            1 => Purpose::Bulk,
+            2 => Purpose::Ask,
+            3 => Purpose::Join,
+            4 => Purpose::CaKey,
+            5 => Purpose::Certificate,
+            code => return Err(BadGreeting::Purpose(code)),
+        };
+        let (lowest, highest) = (number(&fields[10..12]) as u16, number(&fields[12..14]) as u16);
+        if lowest > highest {
+            return Err(BadGreeting::Versions);
+        }
+        let later = |place| fields.get(place..place + 8).map_or(0, number);
+        let flags = fields.get(125).copied().unwrap_or_default();
+        let start = |place| Start { number: later(place), mark: later(place + 8) };
+        Ok(Greeting {
+            lowest,
+            highest,
+            purpose,
+            verdict: Refusal::from_code(fields[15]),
+            cluster: ClusterId(number(&fields[16..24])),
+            from: NodeId(number(&fields[24..32])),
+            to: NodeId(number(&fields[32..40])),
+            frame_bytes_max: number(&fields[40..44]) as u32,
+            incarnation: number(&fields[44..52]),
+            known_as: fields.get(52..60).map_or(0, number),
+            is_led: fields.get(60).is_some_and(|is_led| *is_led != 0),
+            reports_conditions: flags & 16 != 0,
+            start: start(61),
+            memory: Memory {
+                start: start(77),
+                term: Term(later(93)),
+                index: Index(later(101)),
+                last: EntryId::new(later(109), later(117)),
+                is_of_two: flags & 1 != 0,
+                is_old: flags & 2 != 0,
+                relays: flags & 4 != 0,
+                is_entry_of_term: flags & 8 != 0,
+                last_candidacy: Term(later(126)),
+            },
+        })
+    }
+
+    /// The highest version that both sides support.
+    pub fn common_version(&self, other: &Greeting) -> Option<u16> {
+        let highest = self.highest.min(other.highest);
+        (highest >= self.lowest.max(other.lowest)).then_some(highest)
+    }
+}
+
+fn number(bytes: &[u8]) -> u64 {
+    bytes.iter().rev().fold(0, |number, &byte| number << 8 | u64::from(byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GREETING: Greeting = Greeting {
+        lowest: 1,
+        highest: 1,
+        purpose: Purpose::Urgent,
+        verdict: None,
+        cluster: ClusterId(5),
+        from: NodeId(1),
+        to: NodeId(2),
+        frame_bytes_max: 4 << 20,
+        incarnation: 9,
+        known_as: 7,
+        is_led: true,
+        reports_conditions: false,
+        start: Start { number: 3, mark: 0x33 },
+        memory: Memory {
+            start: Start { number: 2, mark: 0x22 },
+            term: Term(6),
+            index: Index(40),
+            last: EntryId::new(7, 41),
+            is_of_two: true,
+            is_old: false,
+            relays: false,
+            is_entry_of_term: false,
+            last_candidacy: Term(7),
+        },
+    };
+
+    #[test]
+    fn the_bytes_of_a_greeting() {
+        let bytes = GREETING.encode();
+        let drawn = [
+            0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x8a, 0, 1, 0, 1, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0,
+            0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x40, 0, 9, 0, 0, 0, 0, 0, 0, 0, 7, 0,
+            0, 0, 0, 0, 0, 0, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0x33, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0,
+            0x22, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 40, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0,
+            0, 41, 0, 0, 0, 0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0, 0, 0x61, 0x5b, 0xa5, 0xe6,
+        ];
+        assert_eq!(bytes, drawn, "{bytes:02x?}");
+        assert_eq!(Greeting::decode(&bytes), Ok(GREETING));
+    }
+
+    #[test]
+    fn the_term_of_the_accepted_entry_is_a_flag() {
+        let greeting = Greeting { memory: Memory { is_entry_of_term: true, ..GREETING.memory }, ..GREETING };
+        assert_eq!(greeting.encode()[125], 1 | 8);
+        assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
+    }
+
+    #[test]
+    fn every_refusal_has_its_number() {
+        for code in 0..=255 {
+            let verdict = Refusal::from_code(code);
+            assert_eq!(verdict.map_or(0, Refusal::code), code);
+            let greeting = Greeting { verdict, purpose: Purpose::Bulk, ..GREETING };
+            assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
+        }
+    }
+
+    #[test]
+    fn every_purpose_has_its_number() {
+        let purposes = [
+            Purpose::Urgent,
+            Purpose::Bulk,
+            Purpose::Ask,
+            Purpose::Join,
+            Purpose::CaKey,
+            Purpose::Certificate,
+        ];
+        for (code, purpose) in (0..).zip(purposes) {
+            assert_eq!(purpose as u8, code);
+            let greeting = Greeting { purpose, ..GREETING };
+            assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
+        }
+    }
+
+    #[test]
+    fn a_longer_greeting_of_a_later_build_is_understood() {
+        let mut bytes = GREETING.encode()[..134].to_vec();
+        bytes.extend(b"more");
+        bytes[8] += 4;
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        assert_eq!(Greeting::decode(&bytes), Ok(GREETING));
+    }
+
+    #[test]
+    fn a_shorter_greeting_of_an_earlier_build_is_understood() {
+        let shorter = |fields: u8| {
+            let mut bytes = GREETING.encode()[..fields.into()].to_vec();
+            bytes[8] = fields + 4;
+            bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+            Greeting::decode(&bytes)
+        };
+        let memory = Memory { last_candidacy: Term(0), ..GREETING.memory };
+        assert_eq!(shorter(126), Ok(Greeting { memory, ..GREETING }));
+        let without_starts = Greeting { start: Start::NONE, memory: Memory::NONE, ..GREETING };
+        assert_eq!(shorter(61), Ok(without_starts));
+        assert_eq!(shorter(52), Ok(Greeting { known_as: 0, is_led: false, ..without_starts }));
+    }
+
+    #[test]
+    fn invalid_greetings_are_refused() {
+        let bytes = GREETING.encode();
+        for place in 0..GREETING_BYTES {
+            let mut bad = bytes;
+            bad[place] ^= 0x10;
+            assert!(Greeting::decode(&bad).is_err(), "byte {place} is wrong");
+            assert!(Greeting::decode(&bytes[..place]).is_err(), "{place} bytes");
+        }
+        assert_eq!(Greeting::length(b"GET / HTTP/1.1"), Err(BadGreeting::Magic));
+        assert_eq!(Greeting::length(b"SolderPe\xff\xff"), Err(BadGreeting::Length(0xffff)));
+        let upside_down = Greeting { lowest: 2, highest: 1, ..GREETING };
+        assert_eq!(Greeting::decode(&upside_down.encode()), Err(BadGreeting::Versions));
+    }
+
+    #[test]
+    fn the_highest_common_version_is_used() {
+        let of = |lowest, highest| Greeting { lowest, highest, ..GREETING };
+        assert_eq!(of(1, 3).common_version(&of(2, 5)), Some(3));
+        assert_eq!(of(2, 5).common_version(&of(1, 3)), Some(3));
+        assert_eq!(of(1, 1).common_version(&of(2, 5)), None);
+    }
+}

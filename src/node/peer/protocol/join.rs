@@ -1,0 +1,74 @@
+//! The frames of a joining connection: see `exchange::join` for their order.
+
+use serde::{Deserialize, Serialize};
+use solder_base::types::{Bytes, ClusterId, NodeId};
+
+use super::member_list::MemberList;
+
+/// What a joining board says about itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinRequest {
+    pub name: String,
+    /// The name is a default: if it is taken, the member changes it.
+    pub is_default_name: bool,
+    /// Four digits that identify the board, appended to a default name that is taken.
+    pub suffix: String,
+    /// SubjectPublicKeyInfo, DER.
+    pub public_key: Bytes,
+    pub peer_urls: Vec<String>,
+    pub client_urls: Vec<String>,
+    /// Identifies the board's hardware (`MemberRow::board`).
+    pub board: Bytes,
+    /// The highest feature level that the board's version supports.
+    pub level: u32,
+}
+
+/// A member's answer to a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JoinAnswer {
+    Welcome {
+        cluster: ClusterId,
+        member: NodeId,
+        /// The name in the member table.
+        name: String,
+        /// The CA certificate, DER.
+        ca: Bytes,
+        /// The new member's certificate, DER.
+        certificate: Bytes,
+        member_list: MemberList,
+    },
+    /// Other members can admit the board, at these peer URLs.
+    Elsewhere { urls: Vec<String> },
+    /// The board should ask again later.
+    Later { why: String },
+    /// Asking again does not help.
+    Refused { why: String },
+}
+
+/// The frames of a joining connection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JoinFrame {
+    Proof {
+        token: String,
+        /// An HMAC or a signature, see `join_proof`.
+        mac: Bytes,
+    },
+    /// Sent instead of the member's proof, so it is not authenticated.
+    Refused {
+        reason: NoProof,
+        why: String,
+    },
+    Request(JoinRequest),
+    Answer(JoinAnswer),
+}
+
+/// Why a member declines to send its proof.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NoProof {
+    /// It cannot admit boards now.
+    Later,
+    /// The token is unknown, expired or used up.
+    Token,
+    /// The joining board's proof is wrong.
+    Secret,
+}

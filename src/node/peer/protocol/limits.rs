@@ -1,0 +1,113 @@
+//! The size limits and timeouts of the peer transport, each with its reason.
+
+use std::time::Duration;
+
+use solder_base::signal::within;
+
+/// The configurable limits of the peer transport.
+#[derive(Clone, Debug)]
+pub struct Limits {
+    /// The longest frame payload. A command or a board's lease table takes at most 1.5 MiB, and a transfer chunk 256
+    /// KiB.
+    pub frame_bytes_max: u32,
+    /// The most data queued in one lane of one peer. A single message may be larger. This must exceed Raft's window
+    /// plus one Append, or a leader that stays within its window still loses messages.
+    pub queue_bytes_max: u64,
+    /// The most received data that may wait for the engine. Beyond it reading stops, so that TCP applies backpressure.
+    pub inbox_bytes_max: u64,
+    /// The most connections without a greeting. A further connection evicts one of them. Each costs about 20 KB, or 140
+    /// KB at worst (a handshake message can take 64 KB).
+    pub strangers_max: usize,
+    /// The most guests, which are members that this board does not know yet. Membership changes one member at a time.
+    pub guests_max: usize,
+    /// The timeout from connecting until both greetings are exchanged. A TLS handshake takes half a second on the
+    /// smallest boards, and other handshakes may be queued first.
+    pub greeting_timeout: Duration,
+    /// The timeout from a joining board's greeting to the response. It covers one or two Raft commits, and possibly an
+    /// election.
+    pub join_timeout: Duration,
+    /// A connection fails if sent data stays unacknowledged for this long. Links often fail for a second or two, and
+    /// waiting that out is cheaper than a new handshake. But TCP retransmits with exponential backoff, so after a
+    /// longer outage a new connection works sooner than the old one.
+    pub silence_timeout: Duration,
+    /// The longest pause between two attempts to reach a peer.
+    pub redial_max: Duration,
+    /// The interval of the single timer that checks all connections and pings the urgent ones.
+    pub beat: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits {
+            frame_bytes_max: 4 << 20,
+            queue_bytes_max: 2 << 20,
+            inbox_bytes_max: 2 << 20,
+            strangers_max: 32,
+            guests_max: 8,
+            greeting_timeout: Duration::from_secs(5),
+            join_timeout: Duration::from_secs(20),
+            silence_timeout: Duration::from_secs(5),
+            redial_max: Duration::from_secs(2),
+            beat: Duration::from_secs(10),
+        }
+    }
+}
+
+/// Larger messages use the bulk lane, because at 1 MB/s they would delay heartbeats by a third of a second. An Append
+/// exceeds this only if it holds a single large entry (see `raft::Options::append_bytes_max`, plus overhead).
+pub(in crate::peer) const URGENT_BYTES_MAX: u64 = 300 << 10;
+
+/// The kernel's send buffer for a socket. The default grows to megabytes, which would delay heartbeats.
+pub(in crate::peer) const SEND_BUFFER_BYTES: usize = 128 << 10;
+
+/// Small frames are collected up to this size for one write: two TLS records.
+pub(in crate::peer) const WRITE_BYTES: usize = 32 << 10;
+
+/// The size of a connection's read buffer while frames are small.
+pub(in crate::peer) const READ_BYTES: usize = 4 << 10;
+
+/// A read buffer that has grown beyond this size is shrunk again, unless the next frame is also large.
+pub(in crate::peer) const READ_BYTES_KEPT: usize = 64 << 10;
+
+/// A connection that is not needed is closed after this many `Limits::beat` intervals without a message.
+pub(in crate::peer) const IDLE_BEATS: u32 = 3;
+
+/// The timeout for sending `Bye` and closing a connection gracefully.
+pub(in crate::peer) const BYE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The largest member list in a response. A row takes about 200 bytes, and a removed ID at most 10.
+pub(in crate::peer) const MEMBER_LIST_BYTES_MAX: u32 = 1 << 20;
+
+/// The largest join request. It holds some names and URLs, and a key of 91 bytes.
+pub(in crate::peer) const JOIN_BYTES_MAX: u32 = 16 << 10;
+
+/// The most authenticated boards that may wait for admission. Members are added one at a time anyway, and further
+/// boards retry.
+pub(in crate::peer) const JOINERS_MAX: usize = 16;
+
+/// The largest frame in a CA key or certificate exchange. A P-256 key is 138 bytes of PKCS #8.
+pub(in crate::peer) const CA_BYTES_MAX: u32 = 1 << 10;
+
+/// A connection that lasted this long resets the reconnect backoff.
+pub(in crate::peer) const STEADY: Duration = Duration::from_secs(1);
+
+/// The timeout for name resolution, which other timeouts exclude. A resolver tries each unreachable DNS server twice,
+/// for 5 s each. With two such servers, as after a move to another network, a result from a file or a third server
+/// takes up to 20 s.
+pub(in crate::peer) const LOOKUP_MAX: Duration = Duration::from_secs(21);
+
+/// The most concurrent name lookups. Each occupies a thread, which the system resolver may block for a long time.
+pub(in crate::peer) const LOOKUPS_MAX: usize = 4;
+
+/// The minimum interval between warnings about strangers, which any host can trigger. The rest are logged at debug
+/// level.
+pub(in crate::peer) const WARN_EVERY: Duration = Duration::from_secs(10);
+
+/// Runs `work` with a timeout. Returns `None` if it times out.
+pub(in crate::peer) fn in_time<T>(
+    time: Duration,
+    work: impl Future<Output = T>,
+) -> impl Future<Output = Option<T>> {
+    // Without the box, the compiler would reserve space for the future twice.
+    within(time, Box::pin(work))
+}

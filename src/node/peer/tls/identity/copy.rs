@@ -1,0 +1,151 @@
+//! The CA backup file that `snapshot save --with-authority` writes next to a snapshot.
+//!
+//! ```text
+//!   FILE.authority  0600
+//!
+//!   # Keep this file secret: anyone who has it can admit boards to the cluster.
+//!   cluster: 8e9e05c52164694d
+//!   -----BEGIN CERTIFICATE-----    ca.crt
+//!   -----BEGIN PRIVATE KEY-----    ca.key
+//!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one; older versions read only the first two
+//!   -----BEGIN PRIVATE KEY-----    https-ca.key
+//! ```
+//!
+//! PEM ignores text before the first BEGIN (RFC 7468, 5.2). Here that text names the cluster whose snapshots the file
+//! belongs to. The CA is not in the snapshot itself, because a snapshot holds only the store, which every member has,
+//! including learners.
+
+use std::{fs, io, path::Path};
+
+use rcgen::KeyPair;
+use ring::hmac;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
+use solder_base::{
+    system::write_whole,
+    tls::pem,
+    types::{Bytes, ClusterId},
+};
+
+use super::{
+    BoardTls, CA_CERTIFICATE, CA_KEY, Folder, HttpsSigner, certificates, files::FILE_BYTES_MAX, fits, hash,
+};
+
+const ABOUT: &str = "# Keep this file secret: anyone who has it can admit boards to the cluster.";
+
+const CLUSTER: &str = "cluster: ";
+
+/// A backup of a cluster's CA certificates and keys.
+pub struct CaCopy {
+    cluster: ClusterId,
+    ca: CertificateDer<'static>,
+    key: KeyPair,
+    https: Option<HttpsSigner>,
+}
+
+impl CaCopy {
+    /// Copies the CA of `cluster` from a member's key directory. Also returns the hash of the member's own key. All
+    /// errors of this type are one line that names the file.
+    pub fn of(folder: &Path, cluster: ClusterId) -> Result<(CaCopy, Bytes), String> {
+        let board = BoardTls::open(folder)?.filter(BoardTls::has_ca_key);
+        match board.map(|board| (board.key_hash(), board.ca, board.ca_key, board.https)) {
+            Some((own, Some(ca), Some(key), https)) => Ok((CaCopy { cluster, ca, key, https }, own)),
+            _ => Err(format!(
+                "{} has no CA key: in a cluster that boards join by a URL, its voters have it",
+                folder.display()
+            )),
+        }
+    }
+
+    /// Reads a file that `write` has written.
+    pub fn read(path: &Path) -> Result<CaCopy, String> {
+        let bytes = fs::metadata(path).and_then(|found| {
+            if found.len() > FILE_BYTES_MAX {
+                Err(io::Error::other(format!("it has {} bytes", found.len())))
+            } else {
+                fs::read(path)
+            }
+        });
+        let bytes = bytes.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
+        CaCopy::parse(&bytes).map_err(|wrong| format!("{} is not a copy of a CA: {wrong}", path.display()))
+    }
+
+    fn parse(bytes: &[u8]) -> Result<CaCopy, String> {
+        let text = String::from_utf8_lossy(bytes);
+        let id = text.lines().find_map(|line| line.strip_prefix(CLUSTER));
+        let id = id.and_then(|id| u64::from_str_radix(id.trim(), 16).ok());
+        let cluster = ClusterId(id.ok_or("it does not name its cluster")?);
+        let ca =
+            CertificateDer::from_pem_slice(bytes).map_err(|error| format!("its certificate: {error}"))?;
+        let key = PrivatePkcs8KeyDer::from_pem_slice(bytes).map_err(|error| format!("its key: {error}"))?;
+        let key =
+            certificates::read_key(key.secret_pkcs8_der()).map_err(|error| format!("its key: {error}"))?;
+        fits(&ca, &key)?;
+        let others =
+            CertificateDer::pem_slice_iter(bytes).zip(PrivatePkcs8KeyDer::pem_slice_iter(bytes)).nth(1);
+        let https = others.map(|(ca, key)| {
+            let wrong = |error: String| format!("its CA for https: {error}");
+            let (ca, key) = (
+                ca.map_err(|error| wrong(error.to_string()))?,
+                key.map_err(|error| wrong(error.to_string()))?,
+            );
+            let key = certificates::read_key(key.secret_pkcs8_der()).map_err(wrong)?;
+            fits(&ca, &key)?;
+            Ok::<_, String>(HttpsSigner { ca, key: Some(key) })
+        });
+        Ok(CaCopy { cluster, ca, key, https: https.transpose()? })
+    }
+
+    /// Writes the file atomically and durably, readable for this user alone.
+    pub fn write(&self, path: &Path) -> Result<(), String> {
+        let (ca, key) = (pem("CERTIFICATE", &self.ca), pem("PRIVATE KEY", self.key.serialized_der()));
+        let https = self.https.as_ref().and_then(|https| Some((&https.ca, https.key.as_ref()?)));
+        let https = https.map_or(String::new(), |(ca, key)| {
+            pem("CERTIFICATE", ca) + &pem("PRIVATE KEY", key.serialized_der())
+        });
+        let text = format!("{ABOUT}\n{CLUSTER}{}\n{ca}{key}{https}", self.cluster);
+        write_whole(path, &text).map_err(|error| format!("{} cannot be written: {error}", path.display()))
+    }
+
+    /// Returns a proof that the caller holds the CA key. Such a caller could admit boards anyway, so a member may
+    /// include invitations in its snapshot. The proof reveals nothing about the key and has no other use.
+    pub fn proof(&self) -> Bytes {
+        Bytes::from(hmac::sign(&proof_key(&self.key), &proven(self.cluster)).as_ref())
+    }
+
+    /// The cluster of this CA.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
+    /// SHA-256 of the CA certificate, as in invitation URLs.
+    pub fn pin(&self) -> Bytes {
+        hash(&self.ca)
+    }
+
+    /// Makes the keys of a board that founds a cluster with this CA. The folder must not exist yet.
+    pub fn found(&self, folder: &Path) -> Result<(), String> {
+        let mut board = BoardTls::make(folder)?;
+        let kept = Folder::new(folder);
+        kept.keep_key(CA_KEY, self.key.serialized_der())?;
+        kept.keep_certificate(CA_CERTIFICATE, &self.ca)?;
+        self.https.as_ref().map_or(Ok(()), |https| https.keep(&kept))?;
+        board = BoardTls::open(folder)?.unwrap_or(board);
+        board.found()
+    }
+}
+
+impl BoardTls {
+    /// Tells whether `CaCopy::proof` made this proof. `None`: this board does not have the CA key.
+    pub fn is_of_ca(&self, cluster: ClusterId, proof: &[u8]) -> Option<bool> {
+        let key = self.ca_key.as_ref()?;
+        Some(hmac::verify(&proof_key(key), &proven(cluster), proof).is_ok())
+    }
+}
+
+fn proof_key(ca_key: &KeyPair) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, ca_key.serialized_der())
+}
+
+fn proven(cluster: ClusterId) -> Vec<u8> {
+    format!("solder snapshot with invitations: {cluster}").into_bytes()
+}

@@ -1,0 +1,348 @@
+//! A board's identity when no certificate files are configured: its own key, and a certificate of its cluster's CA.
+//!
+//! ```text
+//! data-dir/tls  0700
+//!   member.key      created here, never leaves the board
+//!   member.crt      the CA's certificate for this key, followed by handovers after a renewal (see `handover`)
+//!   ca.crt          the cluster's CA certificate
+//!   ca.key          the CA key; all voters hold it, so that any of them can admit boards
+//!   former-ca.crt   the CA certificate from before a recovery that created a new CA
+//!
+//!   client.key, client.crt      for serving HTTPS: see `listener`, and `https_signer` for a separate HTTPS CA
+//!   next.key, next.crt          exist during a key renewal: see `renewal`
+//!
+//!   make --> a key --.-- found --> a new CA, and a certificate from it              (the founder)
+//!                    '-- keep ---> ca.crt and member.crt from a join response       (all others)
+//! ```
+//!
+//! - All files are PEM with mode 0600. They are written atomically: write a temporary file, sync it, rename it, and
+//!   sync the directory. An interrupted step is simply repeated.
+//! - Certificates never expire. Each has two names: `member.solder.internal`, and that name prefixed with the member's
+//!   ID. A member is identified by the hash of its public key in the member table, not by a host or a date. So removing
+//!   a member from that table revokes it.
+//! - The certificate proves that a key was admitted, and under which ID. Members with a stale table rely on it to
+//!   authenticate members that they do not know yet. Otherwise a removed board could return under an unused ID. A
+//!   removed voter still can, because the CA key lets it impersonate any member that is missing from a table.
+//!
+//! This module does not use clocks, and does not decide which member may hold which file.
+
+mod certificates;
+mod copy;
+mod files;
+mod handover;
+mod https_signer;
+mod listener;
+mod renewal;
+
+use std::path::Path;
+
+use rcgen::KeyPair;
+use ring::hmac;
+use rustls::pki_types::CertificateDer;
+
+pub(in crate::peer) use solder_base::tls::sha256 as key_hash;
+use solder_base::types::{Bytes, NodeId};
+
+use self::{certificates::Signer, files::Folder, https_signer::HttpsSigner};
+
+pub(in crate::peer) use self::{
+    certificates::{NAME, is_of},
+    handover::Shown,
+};
+
+pub use self::{copy::CaCopy, listener::ListenerTls, renewal::NextKey};
+
+/// SHA-256 of a public key (SubjectPublicKeyInfo, DER).
+pub(super) type KeyHash = [u8; 32];
+
+/// A board's key directory, loaded into memory: its key, its certificate, and the CA certificates and keys that it has.
+pub struct BoardTls {
+    folder: Folder,
+    key: KeyPair,
+    ca: Option<CertificateDer<'static>>,
+    certificate: Option<CertificateDer<'static>>,
+    /// Certificates by which each earlier key names its successor, the newest first.
+    handovers: Vec<CertificateDer<'static>>,
+    ca_key: Option<KeyPair>,
+    https: Option<HttpsSigner>,
+}
+
+pub(super) const MEMBER_KEY: &str = "member.key";
+pub(super) const MEMBER_CERTIFICATE: &str = "member.crt";
+pub(super) const CA_CERTIFICATE: &str = "ca.crt";
+const CA_KEY: &str = "ca.key";
+const FORMER_CA_CERTIFICATE: &str = "former-ca.crt";
+
+impl BoardTls {
+    /// Loads the keys in `folder`. Returns `None` if it has no key yet. All errors of this type are one line that names
+    /// the file and says what to do.
+    pub fn open(folder: &Path) -> Result<Option<BoardTls>, String> {
+        // Another thread may be renewing the key, between two steps. So a failed read is tried again.
+        BoardTls::read(folder).or_else(|_| BoardTls::read(folder))
+    }
+
+    fn read(folder: &Path) -> Result<Option<BoardTls>, String> {
+        let folder = Folder::new(folder);
+        let Some(key) = folder.key(MEMBER_KEY)? else {
+            let rest = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
+            return match rest.iter().find(|name| folder.has(name)) {
+                None => Ok(None),
+                Some(name) => Err(folder.advise(format!("it has {name}, and no {MEMBER_KEY}"))),
+            };
+        };
+        let next = renewal::of_key(&folder)?;
+        let mut chain = match next {
+            Some(chain) => chain.into_iter(),
+            None => folder.certificates(MEMBER_CERTIFICATE)?.unwrap_or_default().into_iter(),
+        };
+        let board = BoardTls {
+            key,
+            ca: folder.certificate(CA_CERTIFICATE)?,
+            certificate: chain.next(),
+            handovers: chain.collect(),
+            ca_key: folder.key(CA_KEY)?,
+            https: HttpsSigner::read(&folder)?,
+            folder,
+        };
+        board.check().map_err(|wrong| board.folder.advise(wrong))?;
+        Ok(Some(board))
+    }
+
+    /// Opens the keys in `folder`, or makes a key if there is none.
+    pub fn make(folder: &Path) -> Result<BoardTls, String> {
+        if let Some(board) = BoardTls::open(folder)? {
+            return Ok(board);
+        }
+        let folder = Folder::new(folder);
+        let key = certificates::new_key()?;
+        folder.create()?;
+        folder.keep_key(MEMBER_KEY, key.serialized_der())?;
+        Ok(BoardTls {
+            folder,
+            key,
+            ca: None,
+            certificate: None,
+            handovers: Vec::new(),
+            ca_key: None,
+            https: None,
+        })
+    }
+
+    fn check(&self) -> Result<(), String> {
+        match (&self.ca, &self.ca_key) {
+            (Some(ca), Some(ca_key)) => fits(ca, ca_key)?,
+            (None, _) if self.certificate.is_some() => {
+                return Err(format!("it has {MEMBER_CERTIFICATE}, and no {CA_CERTIFICATE}"));
+            }
+            _ => {}
+        }
+        match (&self.ca, &self.certificate) {
+            (Some(ca), Some(certificate)) => certificates::check(ca, certificate, &self.public_key())
+                .map_err(|wrong| format!("{MEMBER_CERTIFICATE} {wrong}")),
+            _ => Ok(()),
+        }
+    }
+
+    /// SubjectPublicKeyInfo, DER.
+    pub fn public_key(&self) -> Bytes {
+        certificates::public_key(&self.key).into()
+    }
+
+    /// SHA-256 of the public key: identifies this board in the member table.
+    pub fn key_hash(&self) -> Bytes {
+        hash(&self.public_key())
+    }
+
+    /// True once the board was admitted to a cluster, or has founded one.
+    pub fn has_certificate(&self) -> bool {
+        self.certificate.is_some()
+    }
+
+    /// Whether this board has the CA key, and also the HTTPS CA key if there is a separate CA.
+    pub fn has_ca_key(&self) -> bool {
+        self.ca.is_some() && self.ca_key.is_some() && self.https_signer().is_some()
+    }
+
+    /// Derives a secret from this board's private key. The result is stable until the key is renewed.
+    pub fn secret(&self, purpose: &[u8]) -> [u8; 16] {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, self.key.serialized_der());
+        let mut secret = [0; 16];
+        secret.copy_from_slice(&hmac::sign(&key, purpose).as_ref()[..16]);
+        secret
+    }
+
+    /// SHA-256 of the CA certificate.
+    pub fn pin(&self) -> Option<Bytes> {
+        self.ca.as_ref().map(|ca| hash(ca))
+    }
+
+    /// SHA-256 of the CA certificate that `found_anew` has replaced. Reads a file.
+    pub fn former_pin(&self) -> Option<Bytes> {
+        Some(hash(&self.folder.certificate(FORMER_CA_CERTIFICATE).ok()??))
+    }
+
+    /// The CA certificate, DER.
+    pub fn ca(&self) -> Option<Bytes> {
+        self.ca.as_ref().map(|ca| Bytes::from(ca.as_ref()))
+    }
+
+    /// Makes the CA, and this board its first member. Continues an interrupted attempt.
+    pub fn found(&mut self) -> Result<(), String> {
+        if self.ca.is_some() && self.ca_key.is_none() {
+            return Err(format!(
+                "{} is of a cluster that another board founded: to found one here, remove the folder",
+                self.folder.path(CA_CERTIFICATE).display()
+            ));
+        }
+        if self.ca_key.is_none() {
+            let key = certificates::new_key()?;
+            self.folder.keep_key(CA_KEY, key.serialized_der())?;
+            self.ca_key = Some(key);
+        }
+        if let (None, Some(key)) = (&self.ca, &self.ca_key) {
+            let ca = certificates::ca_of(key)?;
+            self.folder.keep_certificate(CA_CERTIFICATE, &ca)?;
+            self.ca = Some(ca);
+        }
+        if self.certificate.is_none() {
+            let certificate = CertificateDer::from(self.sign(&self.public_key(), None)?);
+            self.folder.keep_certificate(MEMBER_CERTIFICATE, &certificate)?;
+            self.certificate = Some(certificate);
+        }
+        Ok(())
+    }
+
+    /// Like `found`, but for a board whose cluster was founded by another board and has no member left that can admit
+    /// boards. If this board lacks the CA key, it creates a new CA, which invalidates the old certificates. Call it
+    /// again to resume after an interruption.
+    pub fn found_anew(&mut self) -> Result<(), String> {
+        if self.ca.is_none() || self.ca_key.is_none() {
+            self.ca.iter().try_for_each(|ca| self.folder.keep_certificate(FORMER_CA_CERTIFICATE, ca))?;
+            self.forget()?;
+        } else if !self.has_ca_key() {
+            // No remaining member has the HTTPS CA key.
+            HttpsSigner::remove(&self.folder)?;
+            self.https = None;
+        }
+        self.found()
+    }
+
+    /// Makes a certificate (DER) for the holder of this key, as this member. Needs the CA key.
+    pub fn certify(&self, public_key: &[u8], member: NodeId) -> Result<Bytes, String> {
+        self.sign(public_key, Some(member)).map(Bytes::from)
+    }
+
+    fn sign(&self, public_key: &[u8], member: Option<NodeId>) -> Result<Vec<u8>, String> {
+        let (Some(ca), Some(key)) = (&self.ca, &self.ca_key) else {
+            return Err(format!(
+                "this board does not have the CA key ({}): only voters have it",
+                self.folder.path(CA_KEY).display()
+            ));
+        };
+        Signer { ca, key }.sign(public_key, member)
+    }
+
+    /// Verifies and stores the certificates (DER) that a joining board received. Deletes any files of a different CA,
+    /// because the data of that cluster is already deleted.
+    pub fn keep(&mut self, ca: &[u8], certificate: &[u8]) -> Result<(), String> {
+        let (ca, certificate) =
+            (CertificateDer::from(ca.to_vec()), CertificateDer::from(certificate.to_vec()));
+        certificates::check(&ca, &certificate, &self.public_key())
+            .map_err(|wrong| format!("the certificate that this board was given {wrong}"))?;
+        if self.ca.as_ref() != Some(&ca) {
+            self.forget()?;
+            self.folder.keep_certificate(CA_CERTIFICATE, &ca)?;
+            self.ca = Some(ca);
+        }
+        self.folder.keep_certificate(MEMBER_CERTIFICATE, &certificate)?;
+        (self.certificate, self.handovers) = (Some(certificate), Vec::new());
+        Ok(())
+    }
+
+    /// Deletes all files that came from a CA. The order keeps the remaining files consistent after an interruption.
+    fn forget(&mut self) -> Result<(), String> {
+        for name in [MEMBER_CERTIFICATE, CA_KEY, CA_CERTIFICATE] {
+            self.folder.remove(name)?;
+        }
+        HttpsSigner::remove(&self.folder)?;
+        (self.certificate, self.ca_key, self.ca, self.https) = (None, None, None, None);
+        self.handovers.clear();
+        Ok(())
+    }
+
+    /// The CA key for another voter (PKCS #8, DER). `None`: this board does not have all keys.
+    pub fn ca_key(&self) -> Option<Bytes> {
+        self.ca_key.as_ref().filter(|_| self.has_ca_key()).map(|key| Bytes::from(key.serialized_der()))
+    }
+
+    /// Verifies a CA key from another voter against `ca.crt`, and stores it.
+    pub fn keep_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
+        let ca = self.ca.as_ref().ok_or("this board has no CA certificate to check the key against")?;
+        let key = certificates::read_key(key)
+            .map_err(|error| format!("the CA key that another voter has sent cannot be read: {error}"))?;
+        fits(ca, &key)?;
+        self.folder.keep_key(CA_KEY, key.serialized_der())?;
+        self.ca_key = Some(key);
+        Ok(())
+    }
+}
+
+fn fits(ca: &CertificateDer<'_>, ca_key: &KeyPair) -> Result<(), String> {
+    match certificates::shown_key(ca) {
+        Ok(key) if key == key_hash(&certificates::public_key(ca_key)) => Ok(()),
+        Ok(_) => Err(format!("{CA_KEY} is not the key of {CA_CERTIFICATE}")),
+        Err(error) => Err(format!("{CA_CERTIFICATE} cannot be read: {error}")),
+    }
+}
+
+fn hash(bytes: &[u8]) -> Bytes {
+    Bytes::from(&key_hash(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// After an interruption at any step, `found_anew` ends with a CA and a matching certificate. It creates a new CA
+    /// only if the CA key is missing.
+    #[test]
+    fn a_new_ca_replaces_the_old_one() {
+        let dir = tempfile::TempDir::new().expect("room");
+        let [one, two] = ["1", "2"].map(|name| dir.path().join(name));
+        let mut founder = BoardTls::make(&one).expect("room");
+        founder.found().expect("room");
+        let mut board = BoardTls::make(&two).expect("room");
+        let certificate = founder.certify(&board.public_key(), NodeId(2)).expect("it founded");
+        board.keep(&founder.ca().expect("it founded"), &certificate).expect("it fits");
+        let key = board.key_hash();
+        let after = |removed: &[&str]| {
+            let files = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
+            let before = files.map(|name| fs::read(two.join(name)).ok());
+            removed.iter().for_each(|name| fs::remove_file(two.join(name)).expect("it is there"));
+            let mut board = BoardTls::open(&two).expect("each step fits").expect("it has a key");
+            board.found_anew().expect("room");
+            let board = BoardTls::open(&two).expect("it fits").expect("it has a key");
+            assert!(board.has_certificate() && board.has_ca_key() && board.key_hash() == key);
+            for (name, before) in files.iter().zip(before) {
+                before.into_iter().for_each(|bytes| fs::write(two.join(name), bytes).expect("room"));
+            }
+            board.pin()
+        };
+        let of_old = founder.pin();
+        assert_ne!(after(&[]), of_old);
+        fs::remove_file(two.join(CA_KEY)).expect("of the new one");
+        let mut board = BoardTls::open(&two).expect("it fits").expect("it has a key");
+        board.found_anew().expect("room");
+        let new = board.pin();
+        assert!(new != of_old && after(&[]) == new, "what is there stays");
+        // Each step on the way can be the last one before an interruption.
+        assert_eq!(after(&[MEMBER_CERTIFICATE]), new);
+        assert_ne!(after(&[MEMBER_CERTIFICATE, CA_KEY]), new);
+        fs::remove_dir_all(&two).expect("it is there");
+        let mut blank = BoardTls::make(&two).expect("room");
+        blank.found_anew().expect("room");
+        assert!(blank.has_ca_key() && blank.has_certificate());
+    }
+}

@@ -1,0 +1,88 @@
+//! Decides which peer certificates TLS accepts. Only the cluster's own CA is trusted, not the system's roots. The peer
+//! must also prove that it holds the certificate's private key.
+//!
+//! webpki checks the chain, the name and the key usage, at a time that `solder_base::tls` chooses. The dialling side also
+//! checks that the certificate matches the URL's host. The accepting side cannot know the caller's host, so it
+//! identifies the member from the greeting and the member table.
+//!
+//! Boards without configured certificate files (`identity`) use certificates that share one name and never expire. The
+//! checks are the same but need no clock, and the member table holds the hash of each member's key. These boards also
+//! accept callers without a certificate, which may want to join. `greeting_check` ensures that such callers can do
+//! nothing else.
+
+use std::{io, sync::Arc};
+
+use rustls::{
+    ClientConfig, Error, RootCertStore, ServerConfig,
+    client::danger::ServerCertVerifier,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName},
+    server::danger::ClientCertVerifier,
+};
+use solder_base::{
+    tls::{Clients, Clock, NO_CLOCK, ONLY_TLS13, Servers, Trust, roots, server_config},
+    types::Bytes,
+};
+
+use super::identity::NAME;
+
+/// The ALPN name by which both sides agree that a joining board proves the secret by a signature (`join_proof`).
+pub(super) const JOIN_BY_SIGNATURE: &[u8] = b"solder-join-2";
+
+/// Builds the server and client configurations. With `takes_nobody`, the server also accepts callers without a
+/// certificate. Resumption is disabled, because a resumed session would skip verification even if the files have
+/// changed.
+pub(super) fn configs(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+    authorities: Arc<RootCertStore>,
+    takes_nobody: bool,
+    clock: Clock,
+) -> Result<(ServerConfig, ClientConfig), Error> {
+    let callers = Clients::new(authorities.clone(), takes_nobody)?;
+    // Members offer no protocol, so none is selected for them.
+    let server = server_config(
+        chain.clone(),
+        key.clone_key(),
+        Some(callers),
+        &[JOIN_BY_SIGNATURE],
+        ONLY_TLS13,
+        clock,
+    )?;
+    let client = Servers::new(authorities)?.config(Some((chain, key)), ONLY_TLS13, clock)?;
+    Ok((server, client))
+}
+
+/// Checks that this is a member's certificate, as every board that trusts `ca` will.
+pub(super) fn check_member(
+    ca: &CertificateDer<'static>,
+    certificate: &CertificateDer<'_>,
+) -> Result<(), Error> {
+    check_server(ca, certificate, NAME)?;
+    Clients::new(roots([ca.clone()])?, false)?.verify_client_cert(certificate, &[], NO_CLOCK.now()).map(drop)
+}
+
+/// Checks that this certificate is signed by this CA, and is for this name.
+pub(super) fn check_server(
+    ca: &CertificateDer<'_>,
+    certificate: &CertificateDer<'_>,
+    name: &str,
+) -> Result<(), Error> {
+    let name = ServerName::try_from(name).expect("it is a name");
+    let servers = Servers::new(roots([ca.clone().into_owned()])?)?;
+    servers.verify_server_cert(certificate, &[], &name, &[], NO_CLOCK.now()).map(drop)
+}
+
+/// Builds the configuration for a joining board, which has no certificate. The server's CA must match `pin`. Without a
+/// pin any server is accepted, and the join protocol authenticates it.
+pub(in crate::peer) fn of_newcomer(pin: Option<Bytes>) -> ClientConfig {
+    let trust = pin.map_or(Trust::Any, |pin| Trust::Pinned(pin[..].try_into().unwrap_or_default()));
+    let mut config = trust.config_with(None, ONLY_TLS13).expect("it has no files that could be wrong");
+    config.alpn_protocols = vec![JOIN_BY_SIGNATURE.to_vec()];
+    config
+}
+
+/// Tells whether the handshake failed because of a certificate.
+pub(in crate::peer) fn is_distrust(error: &io::Error) -> bool {
+    let error = error.get_ref().and_then(|error| error.downcast_ref());
+    matches!(error, Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented))
+}

@@ -1,0 +1,38 @@
+//! Elections: the oldest key in the queue is the leader, and its value is what the leader announces.
+
+use solder_base::types::{Bytes, Error, LeaseId, PutRequest, RangeRequest, Revision, SortOrder, TxnOp};
+use solder_core::store::RevRecord;
+
+use super::queue::{below, by_creation, created_at, delete, first, only_if};
+use crate::member::Member;
+
+/// Returns the leader's record and the store's revision. With `serializable`, it reads only the local store.
+pub async fn leader(
+    member: &Member,
+    name: &[u8],
+    serializable: bool,
+) -> Result<(Option<RevRecord>, Revision), Error> {
+    let request = RangeRequest { sort_order: SortOrder::Ascend, ..by_creation(below(name)) };
+    first(member, request, serializable).await
+}
+
+/// Changes the value of a candidate's key, unless the key was deleted or recreated. If `lease` is unset, the key keeps
+/// its lease. Returns the revision of the change, or `None` if nothing was changed.
+pub async fn proclaim(
+    member: &Member,
+    key: &Bytes,
+    created: Revision,
+    lease: LeaseId,
+    value: Bytes,
+) -> Result<Option<Revision>, Error> {
+    let put =
+        PutRequest { key: key.clone(), value, lease, ignore_lease: lease.is_none(), ..PutRequest::default() };
+    let (succeeded, revision) = only_if(member, vec![created_at(key, created)], TxnOp::Put(put)).await?;
+    Ok(succeeded.then_some(revision))
+}
+
+/// Deletes a candidate's key, unless it was already deleted or recreated. Returns the store's revision.
+pub async fn resign(member: &Member, key: &Bytes, created: Revision) -> Result<Revision, Error> {
+    let (_, revision) = only_if(member, vec![created_at(key, created)], delete(key)).await?;
+    Ok(revision)
+}

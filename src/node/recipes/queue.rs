@@ -1,0 +1,224 @@
+//! The queue behind locks and elections: the keys under one name, ordered by create revision.
+
+use solder_base::types::{
+    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
+    Outcome, PutRequest, RangeRequest, Revision, SortOrder, SortTarget, TxnOp, TxnOutcome, TxnPart,
+    TxnRequest,
+};
+use solder_core::store::RevRecord;
+
+use crate::member::{
+    Applied, Member, RangeReader, WatchId, WatchNews, WatchRequest, WatchStream, changes_after,
+};
+
+/// A waiter's two watches: on its own key, and on the key before it.
+const OWN: WatchId = WatchId(0);
+const BEFORE: WatchId = WatchId(1);
+
+/// A lease's entry in the queue of a lock or an election.
+pub struct Place {
+    member: Member,
+    queue: KeyRange,
+    pub key: Bytes,
+    /// The key's create revision.
+    pub created: Revision,
+    /// The store's revision when the entry was created or found to exist.
+    pub revision: Revision,
+    /// The value that the key already had, or `None` if the key is new.
+    pub found: Option<Bytes>,
+}
+
+/// Why an entry failed to reach the front of the queue.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
+pub enum Gone {
+    /// The key was deleted, or its lease has expired or was revoked.
+    Key,
+    #[from]
+    Error(Error),
+}
+
+impl Place {
+    /// Appends the lease's key to the queue. A lease that is already in the queue keeps its position and value.
+    pub async fn take(member: &Member, name: &[u8], lease: LeaseId, value: Bytes) -> Result<Place, Error> {
+        let queue = below(name);
+        let key = Bytes::from([&queue.key[..], hexadecimal(lease).as_bytes()].concat());
+        let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
+        let range = RangeRequest { range: KeyRange::single(key.clone()), ..RangeRequest::default() };
+        let txn = TxnRequest {
+            compare: vec![created_at(&key, Revision(0))],
+            success: vec![TxnOp::Put(put)],
+            failure: vec![TxnOp::Range(range)],
+        };
+        let applied = member.propose(Command::Txn(txn)).await?;
+        let TxnOutcome { revision, succeeded, .. } = *outcome(&applied);
+        let found = if succeeded { None } else { Some(read(member, &applied).await?) };
+        let created = found.as_ref().map_or(revision, |record| record.create);
+        let found = found.map(|record| record.value);
+        Ok(Place { member: member.clone(), queue, key, created, revision, found })
+    }
+
+    /// Returns the store's revision at which this key was the oldest, or `None` if there is an older key. It reads the
+    /// local store, which has applied at least the transaction of `take`.
+    pub async fn is_first(&self) -> Result<Option<Revision>, Gone> {
+        match self.before().await? {
+            (Some(_), _) => Ok(None),
+            (None, _) => self.check(true).await.map(Some),
+        }
+    }
+
+    /// Waits until this key is the oldest, and returns a revision at which the key still existed. Dropping the future
+    /// leaves the entry in the queue. Use `leave` to remove it.
+    pub async fn turn(&self) -> Result<Revision, Gone> {
+        let mut stream = self.member.watch_stream();
+        stream.create(OWN, deletion(&self.key, self.revision))?;
+        // The reads are boxed, so that this future stays small while it waits.
+        while let (Some(before), revision) = Box::pin(self.before()).await? {
+            stream.create(BEFORE, deletion(&before.key, revision))?;
+            self.wait(&mut stream).await?;
+        }
+        // Use a linearizable read: the key's lease may have ended without this board knowing yet.
+        Box::pin(self.check(false)).await
+    }
+
+    /// Waits until the preceding key may have been deleted.
+    async fn wait(&self, stream: &mut WatchStream) -> Result<(), Gone> {
+        let message = stream.next().await?;
+        // If history was compacted before the watch started, the deletion of this entry's key is missed here.
+        // It is then detected only when all older keys have been deleted.
+        let is_deleted = matches!(&message.what, WatchNews::Events(events) if !events.is_empty());
+        if message.watch == OWN && is_deleted {
+            return Err(Gone::Key);
+        }
+        stream.cancel(BEFORE);
+        Ok(())
+    }
+
+    /// Returns the newest of the older keys, from the local store. A stale read is safe: no new key can be older than
+    /// this key, so an older key that is deleted locally is deleted for good.
+    async fn before(&self) -> Result<(Option<RevRecord>, Revision), Error> {
+        let request = RangeRequest {
+            max_create_revision: Revision(self.created.0 - 1),
+            sort_order: SortOrder::Descend,
+            keys_only: true,
+            ..by_creation(self.queue.clone())
+        };
+        first(&self.member, request, true).await
+    }
+
+    /// Checks that this entry's key still exists, and returns the store's revision. The absence of older keys does not
+    /// prove that.
+    async fn check(&self, serializable: bool) -> Result<Revision, Gone> {
+        let range = KeyRange::single(self.key.clone());
+        let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
+        match first(&self.member, request, serializable).await? {
+            (Some(record), revision) if record.create == self.created => Ok(revision),
+            _ => Err(Gone::Key),
+        }
+    }
+
+    /// Leaves the queue if the entry is still waiting. An entry at the front stays until its lease ends, because the
+    /// same client may have retried on another board and acquired the lock there.
+    pub async fn leave(&self) -> Result<(), Error> {
+        while let (Some(before), _) = self.before().await? {
+            let still_waits =
+                vec![created_at(&before.key, before.create), created_at(&self.key, self.created)];
+            let (has_left, _) = only_if(&self.member, still_waits, delete(&self.key)).await?;
+            if has_left || self.check(false).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The keys of a queue.
+pub fn below(name: &[u8]) -> KeyRange {
+    KeyRange::prefix(&[name, b"/"].concat())
+}
+
+/// Returns a request for the first key by create revision. The caller sets the sort order.
+pub(super) fn by_creation(range: KeyRange) -> RangeRequest {
+    RangeRequest { range, limit: 1, sort_target: SortTarget::Create, ..RangeRequest::default() }
+}
+
+/// The first row of a range, and the store's revision.
+pub(super) async fn first(
+    member: &Member,
+    request: RangeRequest,
+    serializable: bool,
+) -> Result<(Option<RevRecord>, Revision), Error> {
+    let reader = member.range(request, serializable).await?;
+    let revision = reader.revision();
+    Ok((first_row(reader).await?, revision))
+}
+
+async fn first_row(mut reader: RangeReader) -> Result<Option<RevRecord>, Error> {
+    loop {
+        let slice = reader.next().await?;
+        let row = slice.rows.iter().next().map(RevRecord::from);
+        if row.is_some() || slice.end.is_some() {
+            return Ok(row);
+        }
+    }
+}
+
+/// Returns a comparison that holds if the key was created at `revision`. Revision 0 means that the key does not exist.
+pub(super) fn created_at(key: &Bytes, revision: Revision) -> Compare {
+    let value = CompareValue::Create(revision);
+    Compare { range: KeyRange::single(key.clone()), result: CompareResult::Equal, value }
+}
+
+pub(super) fn delete(key: &Bytes) -> TxnOp {
+    TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key.clone()), prev_kv: false })
+}
+
+/// Runs `op` if all comparisons hold. Returns whether they held, and the revision of the store afterwards.
+pub(super) async fn only_if(
+    member: &Member,
+    compare: Vec<Compare>,
+    op: TxnOp,
+) -> Result<(bool, Revision), Error> {
+    let txn = TxnRequest { compare, success: vec![op], failure: Vec::new() };
+    let TxnOutcome { succeeded, revision, .. } = *outcome(&member.propose(Command::Txn(txn)).await?);
+    Ok((succeeded, revision))
+}
+
+fn outcome(applied: &Applied) -> &TxnOutcome {
+    match &applied.outcome {
+        Outcome::Txn(outcome) => outcome,
+        outcome => unreachable!("a transaction led to {outcome:?}"),
+    }
+}
+
+/// Reads the existing key that the transaction of `take` found.
+async fn read(member: &Member, applied: &Applied) -> Result<RevRecord, Error> {
+    let [TxnPart::Range { range, .. }] = &outcome(applied).parts[..] else {
+        unreachable!("a read led to {:?}", applied.outcome)
+    };
+    let row = first_row(member.range_at(range.clone()).await?).await?;
+    // The transaction saw the key, and its revision stays pinned for a limited time.
+    row.ok_or(Error::Timeout)
+}
+
+/// Returns a watch request for the deletion of `key` after `revision`.
+fn deletion(key: &Bytes, revision: Revision) -> WatchRequest {
+    WatchRequest { no_put: true, ..changes_after(KeyRange::single(key.clone()), revision) }
+}
+
+/// Formats a lease ID in hexadecimal as Go does, with a minus sign for negative numbers.
+fn hexadecimal(LeaseId(id): LeaseId) -> String {
+    let sign = if id < 0 { "-" } else { "" };
+    format!("{sign}{:x}", id.unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_are_written_as_by_etcd() {
+        for (id, text) in [(123, "7b"), (-5, "-5"), (i64::MIN, "-8000000000000000")] {
+            assert_eq!(hexadecimal(LeaseId(id)), text);
+        }
+    }
+}

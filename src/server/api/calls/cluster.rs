@@ -1,0 +1,244 @@
+//! RPC handlers for cluster membership and cluster-wide settings.
+
+use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
+use solder_client::rpc;
+use solder_node::member::{self, ClusterSettings, ClusterSettingsChange, MemberInfo, RenewalError};
+
+use super::{Api, Caller, Code, Fault, Need, Needs, Refusal, Serve, invite};
+
+impl Serve for rpc::MemberListRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Known)
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::KnownMembersResponse, Fault> {
+        let found = api.member.members(self.linearizable).await?;
+        let mut keys = api.member.https_keys();
+        let known = |info: MemberInfo| rpc::KnownMember {
+            id: info.id.0,
+            name: info.name,
+            peer_urls: info.peer_urls,
+            client_urls: info.client_urls,
+            is_learner: info.is_learner,
+            https_key: keys.remove(&info.id).unwrap_or_default(),
+        };
+        let members = found.into_iter().map(known).collect();
+        Ok(rpc::KnownMembersResponse { header: header(api), members })
+    }
+}
+
+impl Serve for rpc::MemberAddRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberAddResponse, Fault> {
+        let added = api.member.member_add(peer_urls(&self.peer_urls)?, self.is_learner).await;
+        let (new, all) = added.map_err(Refusal::of_write)?;
+        Ok(rpc::MemberAddResponse { header: header(api), member: Some(member(new)), members: members(all) })
+    }
+}
+
+/// The reason that is logged when `--stolen` revokes all invitations.
+const STOLEN: &str = "the card of a board was stolen";
+
+impl Serve for rpc::MemberEndRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberEndResponse, Fault> {
+        let id = NodeId(self.id);
+        let mut accesses = Vec::new();
+        let mut invitations: Vec<String> =
+            api.member.invitations().await.unwrap_or_default().into_iter().map(|one| one.id).collect();
+        // A member that removes itself stops soon afterwards, so it must do this before the removal.
+        if self.stolen && id == api.member.id() {
+            invitations = invite::end_all(api, STOLEN).await?;
+            accesses = replace_ca(api).await?;
+        }
+        let left = match api.member.member_remove(id).await {
+            // The operator may learn only after the removal that the SD card was stolen.
+            Err(Error::MemberNotFound) if self.stolen && api.member.was_removed(id) => {
+                api.member.members(true).await?
+            }
+            left => left.map_err(Refusal::of_write)?,
+        };
+        if self.stolen && id != api.member.id() {
+            invitations = invite::end_all(api, STOLEN).await?;
+            accesses = replace_ca(api).await?;
+        }
+        let (header, members) = (header(api), members(left));
+        Ok(rpc::MemberEndResponse { header, members, invitations, is_shut_out: self.stolen, accesses })
+    }
+}
+
+/// Requests a new HTTPS CA, because a stolen voter's SD card holds the CA key.
+/// Returns the names of the access tokens, whose clients trust the old CA.
+async fn replace_ca(api: &Api) -> Result<Vec<String>, Fault> {
+    if api.member.want_https_ca().await.map_err(Refusal::of_write)? {
+        Ok(api.member.accesses().await?.into_iter().map(|access| access.name).collect())
+    } else {
+        Ok(Vec::new())
+    }
+}
+
+impl Serve for rpc::MemberUpdateRequest {
+    /// Validates the URLs first. etcd does not, and stops permanently after a URL that it cannot parse.
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberUpdateResponse, Fault> {
+        let updated = api.member.member_update(NodeId(self.id), peer_urls(&self.peer_urls)?).await;
+        let members = members(updated.map_err(Refusal::of_write)?);
+        Ok(rpc::MemberUpdateResponse { header: header(api), members })
+    }
+}
+
+impl Serve for rpc::MemberPromoteRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberPromoteResponse, Fault> {
+        let promoted = api.member.member_promote(NodeId(self.id)).await;
+        api.counters.promoted(promoted.as_ref().err());
+        let members = members(promoted.map_err(Refusal::of_write)?);
+        Ok(rpc::MemberPromoteResponse { header: header(api), members })
+    }
+}
+
+/// Renews the key of this member.
+impl Serve for rpc::MemberRenewKeyRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberRenewKeyResponse, Fault> {
+        renewed(api, api.member.renew_key().await)
+    }
+}
+
+impl Serve for rpc::MemberRenewKeyOfRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberRenewKeyResponse, Fault> {
+        renewed(api, api.member.renew_key_of(NodeId(self.id)).await)
+    }
+}
+
+fn renewed(api: &Api, key: Result<Bytes, RenewalError>) -> Result<rpc::MemberRenewKeyResponse, Fault> {
+    let key = key.map_err(|error| match error {
+        RenewalError::Refused(why) => Refusal::told(Code::FailedPrecondition, why),
+        RenewalError::Failed(error) => Refusal::of_write(error),
+    })?;
+    Ok(rpc::MemberRenewKeyResponse { header: header(api), key: hex(key) })
+}
+
+impl Serve for rpc::ClusterSettingsRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Known)
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ClusterSettingsResponse, Fault> {
+        Ok(settings(api, &api.member.cluster_settings().await?))
+    }
+}
+
+impl Serve for rpc::ClusterSetRequest {
+    /// Changes only the settings that the request specifies.
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ClusterSettingsResponse, Fault> {
+        let given = |number: u32| (number > 0).then_some(number);
+        let change = ClusterSettingsChange {
+            heartbeat_ms: given(self.heartbeat_interval),
+            election_ms: given(self.election_timeout),
+            voters_max: (self.voters != 0).then(|| u32::try_from(self.voters).unwrap_or(0)),
+            replace_after_s: given(self.replace_after),
+            learners_max: given(self.max_learners),
+            size: given(self.size),
+        };
+        if change == ClusterSettingsChange::default() {
+            return Err(Refusal::NO_SETTINGS.into());
+        }
+        let changed = api.member.change_cluster_settings(change).await.map_err(Refusal::of_write)?;
+        Ok(settings(api, &changed))
+    }
+}
+
+fn settings(api: &Api, settings: &ClusterSettings) -> rpc::ClusterSettingsResponse {
+    let (heartbeat_interval, election_timeout) = (settings.heartbeat_ms, settings.election_ms);
+    rpc::ClusterSettingsResponse {
+        header: header(api),
+        heartbeat_interval,
+        election_timeout,
+        voters: settings.voters_max,
+        replace_after: settings.replace_after_s,
+        max_learners: settings.learners_max,
+    }
+}
+
+impl Serve for rpc::ClusterRolesRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Known)
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ClusterRolesResponse, Fault> {
+        let roles = api.member.roles().await?;
+        let unreached = api.member.unreached(&roles).into_iter().map(|id| rpc::UnreachedMember { id: id.0 });
+        let unreached = unreached.collect();
+        let role =
+            |role: member::MemberRole| rpc::MemberRole { id: role.id.0, since: role.since_s, why: role.why };
+        let roles = roles.into_iter().map(role).collect();
+        Ok(rpc::ClusterRolesResponse { header: header(api), roles, unreached })
+    }
+}
+
+impl Serve for rpc::ClusterPositionsRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Known)
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ClusterPositionsResponse, Fault> {
+        let positions = api.member.positions().await.into_iter().map(|(one, age)| rpc::MemberPosition {
+            id: one.id.0,
+            source: one.source.0,
+            behind: one.behind.and_then(|behind| behind.try_into().ok()).unwrap_or(-1),
+            age: age.as_secs(),
+        });
+        Ok(rpc::ClusterPositionsResponse { header: header(api), positions: positions.collect() })
+    }
+}
+
+/// Returns the response header for the RPCs in this file. It has no revision.
+fn header(api: &Api) -> Option<rpc::ResponseHeader> {
+    Some(api.header_at(Revision(0)))
+}
+
+fn members(infos: Vec<MemberInfo>) -> Vec<rpc::Member> {
+    infos.into_iter().map(member).collect()
+}
+
+fn member(info: MemberInfo) -> rpc::Member {
+    rpc::Member {
+        id: info.id.0,
+        name: info.name,
+        peer_urls: info.peer_urls,
+        client_urls: info.client_urls,
+        is_learner: info.is_learner,
+    }
+}
+
+/// Validates peer URLs, and returns them trimmed and sorted, as etcd stores them.
+fn peer_urls(given: &[String]) -> Result<Vec<String>, Refusal> {
+    let mut urls: Vec<String> = given.iter().map(|url| url.trim().to_owned()).collect();
+    urls.sort();
+    if !urls.is_empty() && urls.iter().all(|url| is_peer_url(url)) {
+        Ok(urls)
+    } else {
+        Err(Refusal::MEMBER_URLS)
+    }
+}
+
+/// Accepts `http://host:port` without a path. etcd also accepts Unix sockets, but Solder's members cannot use them.
+fn is_peer_url(url: &str) -> bool {
+    !url.ends_with('/') && member::is_peer_url(url)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn which_peer_urls_are_taken() {
+        for good in ["http://127.0.0.1:2380", "https://[::1]:1", " http://board-1.local:1 "] {
+            assert_eq!(peer_urls(&[good.to_owned()]), Ok(vec![good.trim().to_owned()]));
+        }
+        let bad = ["nonsense", "", "http://h", "http://h:1/path", "http://h:1/", "ftp://h:1", "http://:1"];
+        for bad in bad.into_iter().chain(["unix://a:1", "http://h:65536"]) {
+            let urls = ["http://h:1".to_owned(), bad.to_owned()];
+            assert_eq!(peer_urls(&urls), Err(Refusal::MEMBER_URLS), "{bad}");
+        }
+        assert_eq!(peer_urls(&[]), Err(Refusal::MEMBER_URLS));
+        let two = ["http://b:1".to_owned(), "http://a:1".to_owned()];
+        assert_eq!(peer_urls(&two), Ok(vec![two[1].clone(), two[0].clone()]));
+    }
+}

@@ -1,0 +1,38 @@
+//! RPC handlers for etcd's lock service. The algorithm is in `recipes`.
+
+use solder_base::types::{Bytes, Command, DeleteRangeRequest, KeyRange, Outcome};
+use solder_client::rpc;
+
+use super::{Answer, Api, Caller, Fault, Need, Needs, Refusal, Serve, ServeInto, turn};
+
+impl ServeInto for rpc::LockRequest {
+    fn needs(&self) -> Needs {
+        turn::needs(&self.name, self.lease)
+    }
+
+    /// Responds when the client has acquired the lock.
+    async fn serve(self, api: &Api, _: &Caller, answer: &mut Answer<'_, '_>) -> Result<(), Fault> {
+        answer.keep(None);
+        // Boxed, so that this future's memory is freed before the wait.
+        let turn = Box::pin(api.queue(&self.name, self.lease, Bytes::new())).await?;
+        let revision = turn.wait(Refusal::SESSION_EXPIRED, answer).await?;
+        let (header, key) = (Some(api.header_at(revision)), turn.place.key.clone());
+        answer.message(&rpc::LockResponse { header, key });
+        Ok(())
+    }
+}
+
+impl Serve for rpc::UnlockRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Delete(KeyRange::single(self.key.clone())))
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::UnlockResponse, Fault> {
+        let delete = DeleteRangeRequest { range: KeyRange::single(self.key), prev_kv: false };
+        let applied = api.propose(Command::DeleteRange(delete)).await?;
+        let Outcome::Delete(delete) = &applied.outcome else {
+            panic!("a delete led to {:?}", applied.outcome)
+        };
+        Ok(rpc::UnlockResponse { header: Some(api.header_at(delete.revision)) })
+    }
+}

@@ -1,0 +1,211 @@
+//! RPC handlers for users, roles and logins, under `/v3/auth/`.
+//!
+//! Enabling authentication revokes all existing invitations. Otherwise their URLs could still be used to add a board,
+//! and every board holds all data.
+
+use solder_base::types::{AuthChange, AuthError, AuthState, KeyRange, Permission};
+use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType};
+use solder_node::{auth::Credential, member::Login};
+
+use super::{Api, Caller, Fault, Need, Needs, OfUsers, Refusal, Serve, invite};
+
+/// Changes users and roles.
+async fn change<C: Call>(
+    api: &Api,
+    caller: &Caller,
+    change: AuthChange,
+) -> Result<AuthChangeResponse, Fault> {
+    api.member.change_users(change).await.map_err(Refusal::of_write)?;
+    log::info!("users and roles: {} by {caller} at {}", C::TARGET.method, api.from);
+    Ok(AuthChangeResponse { header: Some(api.header()) })
+}
+
+impl Serve for rpc::AuthEnableRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> Result<AuthChangeResponse, Fault> {
+        let users = api.member.newest_users().await?;
+        // Try the change on a copy first, so that a rejected request does not revoke the invitations.
+        let is_news = AuthState::clone(&users).apply(&AuthChange::Enable)?;
+        if is_news {
+            invite::end_all(api, "authentication is enabled").await?;
+        }
+        api.member.change_users(AuthChange::Enable).await.map_err(Refusal::of_write)?;
+        if is_news {
+            log::warn!(
+                "authentication is enabled: every client needs a credential now, commands and scripts on this board, too: `--user \
+                 NAME:PASSWORD` or SOLDER_USER, or an access made by `solder access new NAME`"
+            );
+            // Also revoke invitations that were created concurrently.
+            invite::end_all(api, "authentication is enabled").await?;
+        }
+        Ok(AuthChangeResponse { header: Some(api.header()) })
+    }
+}
+
+impl Serve for rpc::AuthDisableRequest {
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+        change::<Self>(api, caller, AuthChange::Disable).await
+    }
+}
+
+impl Serve for rpc::AuthStatusRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Known).for_users(OfUsers::RoleRoot)
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AuthStatusResponse, Fault> {
+        let users = api.member.newest_users().await?;
+        let (enabled, auth_revision) = (users.is_enabled, users.revision);
+        Ok(rpc::AuthStatusResponse { header: Some(api.header()), enabled, auth_revision })
+    }
+}
+
+impl Serve for rpc::AuthenticateRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Known).for_users(OfUsers::Nothing)
+    }
+
+    /// Also accepts the name and secret of an access token, and returns them joined as the token. An access token needs
+    /// no login, but etcd clients have no other way to pass a credential.
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<rpc::AuthenticateResponse, Fault> {
+        let credential = Credential::of(self.name.clone(), &self.password);
+        if let Some(credential) = credential.filter(|credential| api.access(credential.clone()).is_some()) {
+            return Ok(rpc::AuthenticateResponse { header: Some(api.header()), token: credential.token() });
+        }
+        if matches!(caller, Caller::Stranger(_)) && !api.member.users().is_enabled {
+            return Err(AuthError::WrongPassword.into());
+        }
+        let at = api.check_password(&self.name, self.password).await?;
+        let token = api.make_token(Login { user: self.name, at }).await?;
+        Ok(rpc::AuthenticateResponse { header: Some(api.header()), token })
+    }
+}
+
+impl Serve for rpc::AuthUserAddRequest {
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+        // Check the name first, because hashing the password is slow.
+        match &*self.name {
+            "" => return Err(AuthError::UserNameEmpty.into()),
+            name if api.member.users().users.contains_key(name) => return Err(AuthError::UserExists.into()),
+            _ => {}
+        }
+        let has_none = self.options.is_some_and(|options| options.no_password);
+        let password = if has_none { None } else { Some(api.passwords.hash(self.password).await?) };
+        change::<Self>(api, caller, AuthChange::AddUser { name: self.name, password }).await
+    }
+}
+
+impl Serve for rpc::AuthUserGetRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Manage).for_users(OfUsers::User(self.name.clone()))
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AuthUserGetResponse, Fault> {
+        let users = api.member.newest_users().await?;
+        let user = users.users.get(&self.name).ok_or(AuthError::UserNotFound)?;
+        Ok(rpc::AuthUserGetResponse {
+            header: Some(api.header()),
+            roles: user.roles.iter().cloned().collect(),
+        })
+    }
+}
+
+impl Serve for rpc::AuthUserListRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AuthUserListResponse, Fault> {
+        let users = api.member.newest_users().await?.users.keys().cloned().collect();
+        Ok(rpc::AuthUserListResponse { header: Some(api.header()), users })
+    }
+}
+
+impl Serve for rpc::AuthUserDeleteRequest {
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+        change::<Self>(api, caller, AuthChange::DeleteUser { name: self.name }).await
+    }
+}
+
+impl Serve for rpc::AuthUserChangePasswordRequest {
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+        if !api.member.newest_users().await?.users.contains_key(&self.name) {
+            return Err(AuthError::UserNotFound.into());
+        }
+        let password = api.passwords.hash(self.password).await?;
+        change::<Self>(api, caller, AuthChange::SetPassword { name: self.name, password }).await
+    }
+}
+
+impl Serve for rpc::AuthUserGrantRoleRequest {
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+        change::<Self>(api, caller, AuthChange::GrantRole { user: self.user, role: self.role }).await
+    }
+}
+
+impl Serve for rpc::AuthUserRevokeRoleRequest {
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+        change::<Self>(api, caller, AuthChange::RevokeRole { user: self.name, role: self.role }).await
+    }
+}
+
+impl Serve for rpc::AuthRoleAddRequest {
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+        change::<Self>(api, caller, AuthChange::AddRole { name: self.name }).await
+    }
+}
+
+impl Serve for rpc::AuthRoleGetRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Manage).for_users(OfUsers::Role(self.role.clone()))
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AuthRoleGetResponse, Fault> {
+        let users = api.member.newest_users().await?;
+        let permissions = users.roles.get(&self.role).ok_or(AuthError::RoleNotFound)?;
+        Ok(rpc::AuthRoleGetResponse {
+            header: Some(api.header()),
+            perm: permissions.iter().map(told).collect(),
+        })
+    }
+}
+
+impl Serve for rpc::AuthRoleListRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AuthRoleListResponse, Fault> {
+        let roles = api.member.newest_users().await?.roles.keys().cloned().collect();
+        Ok(rpc::AuthRoleListResponse { header: Some(api.header()), roles })
+    }
+}
+
+impl Serve for rpc::AuthRoleDeleteRequest {
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+        change::<Self>(api, caller, AuthChange::DeleteRole { name: self.role }).await
+    }
+}
+
+impl Serve for rpc::AuthRoleGrantPermissionRequest {
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+        let permission = permission(self.perm.ok_or(AuthError::PermissionNotGiven)?);
+        change::<Self>(api, caller, AuthChange::GrantPermission { role: self.name, permission }).await
+    }
+}
+
+impl Serve for rpc::AuthRoleRevokePermissionRequest {
+    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+        let range = KeyRange { key: self.key, range_end: self.range_end };
+        change::<Self>(api, caller, AuthChange::RevokePermission { role: self.role, range }).await
+    }
+}
+
+/// As in etcd, an unknown type permits nothing.
+fn permission(given: rpc::Permission) -> Permission {
+    let reads = matches!(given.perm_type, PermissionType::Read | PermissionType::ReadWrite);
+    let writes = matches!(given.perm_type, PermissionType::Write | PermissionType::ReadWrite);
+    Permission { range: KeyRange { key: given.key, range_end: given.range_end }, reads, writes }
+}
+
+fn told(permission: &Permission) -> rpc::Permission {
+    let Permission { range: KeyRange { key, range_end }, reads, writes } = permission.clone();
+    let perm_type = match (reads, writes) {
+        (true, true) => PermissionType::ReadWrite,
+        (false, true) => PermissionType::Write,
+        (true, false) => PermissionType::Read,
+        (false, false) => PermissionType::Unknown(3),
+    };
+    rpc::Permission { perm_type, key, range_end }
+}

@@ -1,0 +1,91 @@
+//! Encodes watch events for gRPC.
+//!
+//! A gRPC message starts with its length, and one revision must stay in one message unless the client asked for
+//! fragments. So when a revision arrives in parts, the server first measures the rest of it in the store. It then sends
+//! the parts as they arrive.
+
+use solder_client::rpc::{self, Message, proto::Writer};
+use solder_core::store::RevRecord;
+use solder_node::member::SharedEvent;
+
+use super::telling::{Frame, row};
+use crate::{api::forms::Grpc, http::Closed};
+
+/// The field numbers of a WatchResponse's events, and of a KeyValue's value and lease.
+const EVENTS: u32 = 11;
+const VALUE: u32 = 5;
+const LEASE: u32 = 6;
+
+/// The number of bytes to buffer before sending. Larger values are sent directly from the event that watchers share.
+const PIECE_BYTES: usize = 8 << 10;
+
+/// Sends the start of a WatchResponse. Later calls to `resume` must send another `rest_bytes` bytes of events.
+///
+/// `fragment`: the next message has more events of the same revision.
+pub(super) async fn begin(
+    frame: &Frame,
+    events: &[SharedEvent],
+    (rest_bytes, fragment): (u64, bool),
+    grpc: &mut Grpc<'_>,
+) -> Result<(), Closed> {
+    let (header, watch_id) = (Some(frame.header.clone()), frame.watch_id);
+    let head = rpc::WatchResponse { header, watch_id, fragment, ..Default::default() };
+    let bytes = Writer::count(|out| head.put_fields(out)) as u64 + bytes_of(frame, events) + rest_bytes;
+    // The length of a gRPC message must fit in 32 bits.
+    let mut out = Writer::after(Grpc::begin(u32::try_from(bytes).map_err(|_| Closed)? as usize));
+    head.put_fields(&mut out);
+    resume(frame, events, out, grpc).await
+}
+
+/// Sends `out`, and then the events.
+pub(super) async fn resume(
+    frame: &Frame,
+    events: &[SharedEvent],
+    mut out: Writer,
+    grpc: &mut Grpc<'_>,
+) -> Result<(), Closed> {
+    grpc.stream.keep(events.iter().find_map(SharedEvent::share));
+    for event in events {
+        let prev = event.prev.as_ref().filter(|_| frame.flags.prev_kv);
+        out.begin(EVENTS, Writer::count(|out| put(&event.record, prev, out)));
+        out.given(1, u64::from(event.record.tombstone));
+        for (field, record) in (2..).zip([&event.record].into_iter().chain(prev)) {
+            let mut row = row(record);
+            out.begin(field, Writer::count(|out| row.put_fields(out)));
+            if row.value.len() < PIECE_BYTES {
+                row.put_fields(&mut out);
+                continue;
+            }
+            let (value, lease) = (std::mem::take(&mut row.value), std::mem::take(&mut row.lease));
+            row.put_fields(&mut out);
+            out.begin(VALUE, value.len());
+            grpc.part(std::mem::take(&mut out.out)).await?;
+            grpc.part(value).await?;
+            out.given(LEASE, lease as u64);
+        }
+        if out.out.len() >= PIECE_BYTES {
+            grpc.part(std::mem::take(&mut out.out)).await?;
+        }
+    }
+    grpc.part(out.out).await?;
+    grpc.keep(None);
+    Ok(())
+}
+
+pub(super) fn bytes_of(frame: &Frame, events: &[SharedEvent]) -> u64 {
+    let size =
+        |event: &SharedEvent| event_bytes(&event.record, event.prev.as_ref().filter(|_| frame.flags.prev_kv));
+    events.iter().map(|event| size(event) as u64).sum()
+}
+
+/// The size of an event within a WatchResponse.
+pub(super) fn event_bytes(record: &RevRecord, prev: Option<&RevRecord>) -> usize {
+    Writer::count(|out| out.nested(EVENTS, &|out| put(record, prev, out)))
+}
+
+/// The fields of an Event.
+fn put(record: &RevRecord, prev: Option<&RevRecord>, out: &mut Writer) {
+    out.given(1, u64::from(record.tombstone));
+    out.nested(2, &|out| row(record).put_fields(out));
+    prev.into_iter().for_each(|prev| out.nested(3, &|out| row(prev).put_fields(out)));
+}

@@ -1,0 +1,200 @@
+//! The discovery service, where boards that share only a URL find each other before a cluster exists. It implements the
+//! part of etcd's v2 protocol that etcd members use (`etcd --discovery URL`, up to 3.6).
+//!
+//! ```text
+//!   POST /new?size=3                   tokens     a URL, http://HOST/<token>
+//!   GET  /<token>/_config/size                    3                               \
+//!   GET  /<token>                      registry   the registered boards, in order  > the token's contents in the store
+//!   PUT  /<token>/<id>                            registers one more              /
+//!   GET  /<token>?wait=true&waitIndex  poll       waits for the next one
+//! ```
+//!
+//! A token is stored as a few ordinary keys, named as in etcd's v3 discovery. They share one lease, so they expire
+//! together. Each token has its own sequence of v2 indexes: the size has index 1, and the n-th member to register has
+//! index 1 + n. `X-Etcd-Index` is the newest index.
+//!
+//! - A token's members are never changed or removed. So an index always refers to the same entry, and a client that
+//!   waits for an old index gets an immediate response.
+//! - A waiting client receives only new members, each exactly once, because etcd counts every event as another member.
+//! - The first member has index 2, and a directory listing always includes an index. With index 0 or no index, etcd
+//!   would wait only for future changes.
+//!
+//! This module does not decide which boards form the cluster and which registered too late. The boards derive that from
+//! the order of registration.
+
+mod document;
+mod makers;
+mod place;
+mod poll;
+mod register;
+mod registry;
+mod tokens;
+mod trouble;
+
+use std::time::Duration;
+
+use solder_base::types::{Error, limits};
+use solder_node::auth::Need;
+
+use self::{
+    poll::Wanted,
+    register::register,
+    trouble::{Fault, Kind, Trouble},
+};
+use crate::{
+    api::{
+        Api,
+        forms::{
+            Refusal,
+            query::{self, Query},
+            refuse, status,
+        },
+        rights::{Caller, Needs},
+    },
+    http::{BodyError, Closed, Exchange, Head, decode_query},
+};
+
+pub(super) use self::{
+    makers::Makers,
+    place::{Place, find},
+};
+pub use self::{
+    place::Token,
+    registry::{Node, Registry},
+};
+
+/// The long-poll timeout. As with etcd's public service, the client then gets an empty response and polls again.
+const POLL: Duration = Duration::from_secs(60);
+
+/// The maximum size of a form body. Every byte of the value may be percent-encoded.
+const FORM_BYTES_MAX: usize = 4 * limits::DISCOVERY_VALUE_BYTES_MAX;
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Whether remote clients may also create tokens.
+    pub public: bool,
+    /// Whether to serve only discovery and the monitoring endpoints.
+    pub alone: bool,
+    /// The base of token URLs if a request has no usable `Host` header.
+    pub url: String,
+    /// The maximum number of tokens that can exist at a time.
+    pub tokens_max: u64,
+    /// The long-poll timeout.
+    pub poll: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            public: false,
+            alone: false,
+            url: "http://localhost:2379".to_owned(),
+            tokens_max: limits::DISCOVERY_TOKENS_MAX,
+            poll: POLL,
+        }
+    }
+}
+
+/// Handles a discovery request.
+///
+/// A client that has to show a credential needs full permissions, because discovery is meant for boards, which have no
+/// credential. If authentication is enabled, a board can use an existing token over plain HTTP without logging in:
+/// knowing the token is enough.
+pub(super) async fn handle(
+    api: &Api,
+    caller: &Caller,
+    place: Place,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    let has_token = matches!(place, Place::Below(..)) || api.options.discovery.public;
+    if matches!(caller, Caller::Stranger(_)) && has_token && !exchange.is_tls() {
+        api.member.allow(None);
+    } else if let Err(refusal) = api.authorize(caller, Needs::of(Need::Manage)).await {
+        return refuse(exchange, &refusal).await;
+    }
+    let Place::Below(token, name) = place else {
+        return tokens::handle(api, exchange).await;
+    };
+    let done = match exchange.method() {
+        _ if api.member.only_listens() => Err(Refusal::from(Error::IsLearner).into()),
+        "GET" | "HEAD" => get(api, &token, &name, exchange).await,
+        "PUT" => put(api, &token, &name, exchange).await,
+        "DELETE" => {
+            Err(Kind::ReadOnly.because("members of a token are never removed: make a new token").into())
+        }
+        _ => Err(Kind::Method.because("only GET and PUT are supported").into()),
+    };
+    match done {
+        Err(Fault::Refused(trouble)) => trouble.reply(exchange).await,
+        Err(Fault::Closed) => Err(Closed),
+        Ok(()) => Ok(()),
+    }
+}
+
+async fn get(api: &Api, token: &Token, name: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let query = query::lenient(exchange.query());
+    if is_set(&query, "wait")? {
+        let wanted = Wanted { name, since: wait_index(&query)? };
+        return poll::wait(api, token, wanted, exchange).await;
+    }
+    let registry = Registry::read(api, token).await?;
+    let index = registry.index();
+    let body = match name {
+        "" => document::directory(token, &registry),
+        name => {
+            let node = registry.node(name).ok_or_else(|| Trouble::no_key(token, name, index))?;
+            document::found(token, &node)
+        }
+    };
+    Ok(reply(exchange, status::OK, index, &body).await?)
+}
+
+async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let query = query::lenient(exchange.query());
+    if query.first("prevExist").is_some_and(|value| value != "false") {
+        let cause = "a registration cannot be changed, only made: use prevExist=false";
+        return Err(Kind::Field.because(cause).into());
+    }
+    let form = form(exchange).await?;
+    let value = match &form[..] {
+        [(name, value)] if name == "value" => value,
+        _ => return Err(Kind::Form.because("one field is expected: value=NAME=URL").into()),
+    };
+    let node = register(api, token, id, value).await?;
+    let body = document::created(token, &node);
+    Ok(reply(exchange, status::CREATED, node.index, &body).await?)
+}
+
+/// Reads the body as a form, as browsers and etcd send it.
+async fn form(exchange: &mut Exchange<'_>) -> Result<Vec<(String, String)>, Fault> {
+    let body = match exchange.body(FORM_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(BodyError::Closed) => return Err(Fault::Closed),
+        Err(BodyError::Busy) => return Err(Refusal::BUSY.into()),
+        Err(error) => return Err(Kind::Form.because(error.to_string()).into()),
+    };
+    let pairs = std::str::from_utf8(&body).ok().and_then(|text| decode_query(text).ok());
+    pairs.ok_or_else(|| Kind::Form.because("the form is not well encoded").into())
+}
+
+/// Sends a response. `index` is the token's current index.
+async fn reply(exchange: &mut Exchange<'_>, status: u16, index: u64, body: &[u8]) -> Result<(), Closed> {
+    let headers = &[("X-Etcd-Index", &*index.to_string())];
+    exchange.reply(Head { status, content_type: "application/json", headers }, body).await
+}
+
+fn is_set(query: &Query, name: &str) -> Result<bool, Trouble> {
+    match query.first(name) {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(true),
+        Some(_) => Err(Kind::Field.because(format!("invalid value for {name:?}"))),
+    }
+}
+
+/// Parses `waitIndex`. 0 means to wait for the next change.
+fn wait_index(query: &Query) -> Result<u64, Trouble> {
+    match query.first("waitIndex") {
+        None | Some("") => Ok(0),
+        Some(text) => text.parse().map_err(|_| Kind::NotIndex.because("invalid value for \"waitIndex\"")),
+    }
+}

@@ -1,0 +1,63 @@
+//! Long polling for the next member of a token. A watch only wakes the task. The result is always read from the store,
+//! so past and future indexes are handled the same way.
+
+use futures_lite::future;
+use solder_base::signal::returning;
+use solder_node::member::{WatchId, WatchNews, WatchRequest};
+
+use super::{Api, Exchange, Fault, Node, Refusal, Registry, Token, document, reply, status};
+use crate::api::calls::next_change;
+
+/// What a client waits for.
+pub(super) struct Wanted<'n> {
+    /// A member ID or `_config/size`. Empty means any member.
+    pub(super) name: &'n str,
+    /// The lowest index that matches. 0 means the next index.
+    pub(super) since: u64,
+}
+
+impl Wanted<'_> {
+    fn find<'r>(&self, registry: &'r Registry) -> Option<Node<'r>> {
+        let node = match self.name {
+            "" => registry.members().find(|node| node.index >= self.since),
+            name => registry.node(name),
+        };
+        node.filter(|node| node.index >= self.since)
+    }
+}
+
+/// Responds with the first matching entry, or with an empty body after the long-poll timeout.
+pub(super) async fn wait(
+    api: &Api,
+    token: &Token,
+    mut wanted: Wanted<'_>,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Fault> {
+    // Opened before anything is read, so that no later change is missed.
+    let mut stream = api.member.watch_stream();
+    let progress_notify = Some(api.options.discovery.poll);
+    let request = WatchRequest { range: token.keys(), progress_notify, ..WatchRequest::default() };
+    stream.create(WatchId(0), request)?;
+    let room = exchange.room();
+    loop {
+        let registry = Registry::read(api, token).await?;
+        let index = registry.index();
+        if wanted.since == 0 {
+            wanted.since = index + 1;
+        }
+        if let Some(node) = wanted.find(&registry) {
+            let body = document::created(token, &node);
+            return Ok(reply(exchange, status::OK, index, &body).await?);
+        }
+        drop(registry);
+        let news = async { Some(next_change(&mut stream, &room).await.map(|news| news.what)) };
+        let gone = returning(exchange.closed(), None);
+        match future::or(gone, news).await {
+            Some(Err(error)) => return Err(Refusal::from(error).into()),
+            Some(Ok(WatchNews::Events(_) | WatchNews::Part(_))) => {}
+            Some(Ok(WatchNews::Progress | WatchNews::Compacted(_))) | None => {
+                return Ok(reply(exchange, status::OK, index, b"").await?);
+            }
+        }
+    }
+}

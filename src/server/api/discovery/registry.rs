@@ -1,0 +1,128 @@
+//! The contents of a token, and the transaction that adds a member. This file does no I/O, so that
+//! `tests/joining/simulation` can try every order of events.
+
+use solder_base::types::{
+    Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnRequest, limits,
+};
+use solder_control::device::txn::put;
+use solder_core::store::RevRecord;
+
+use super::{
+    Kind, Token, Trouble,
+    place::{SIZE, is_id},
+};
+
+/// The index of the size entry. The members' indexes follow it.
+const SIZE_INDEX: u64 = 1;
+
+/// The cluster size and the registered members of a token, at one revision.
+pub struct Registry {
+    size: String,
+    lease: LeaseId,
+    /// In the order of registration.
+    members: Vec<Member>,
+    revision: Revision,
+}
+
+struct Member {
+    created: Revision,
+    id: String,
+    value: String,
+}
+
+/// A key below a token, with its value and index.
+pub struct Node<'r> {
+    pub name: &'r str,
+    pub value: &'r str,
+    pub index: u64,
+}
+
+impl Registry {
+    /// Builds the registry from all the token's rows at `revision`. Returns `None` if the token does not exist.
+    pub fn of(token: &Token, rows: &[RevRecord], revision: Revision) -> Option<Registry> {
+        let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
+        let size = rows.iter().find(|row| row.key == token.size())?;
+        let member = |row: &RevRecord| {
+            let id = token.id_of(&row.key)?.to_owned();
+            Some(Member { created: row.create, id, value: text(&row.value) })
+        };
+        let mut members: Vec<Member> = rows.iter().filter_map(member).collect();
+        members.sort_by_key(|member| member.created);
+        Some(Registry { size: text(&size.value), lease: size.lease, members, revision })
+    }
+
+    /// The index of the newest member.
+    pub fn index(&self) -> u64 {
+        SIZE_INDEX + self.members.len() as u64
+    }
+
+    /// In the order of registration.
+    pub fn members(&self) -> impl Iterator<Item = Node<'_>> {
+        let members = self.members.iter().zip(SIZE_INDEX + 1..);
+        members.map(|(Member { id, value, .. }, index)| Node { name: id, value, index })
+    }
+
+    pub fn node(&self, name: &str) -> Option<Node<'_>> {
+        match name {
+            SIZE => Some(Node { name: SIZE, value: &self.size, index: SIZE_INDEX }),
+            name => self.members().find(|node| node.name == name),
+        }
+    }
+
+    /// Returns whether the token has all its members, plus the allowed number of late registrations.
+    pub fn is_full(&self) -> bool {
+        let size = self.size.parse::<u8>().unwrap_or(0).min(limits::DISCOVERY_SIZE_MAX);
+        self.members.len() >= size as usize + limits::DISCOVERY_LATE_MAX
+    }
+
+    /// Returns the transaction that appends a member. It succeeds only if the token still exists and no member was
+    /// added since this registry was read.
+    pub fn enlist(&self, token: &Token, id: &str, value: &str) -> TxnRequest {
+        let compare =
+            |range, result, revision| Compare { range, result, value: CompareValue::Create(revision) };
+        let there = compare(KeyRange::single(token.size()), CompareResult::Greater, Revision(0));
+        let none_newer = compare(token.members(), CompareResult::Less, self.revision.next());
+        let put = put(token.member(id), value, self.lease);
+        TxnRequest { compare: vec![there, none_newer], success: vec![put], failure: Vec::new() }
+    }
+}
+
+/// Validates a registration. It can never be removed, so an invalid one would break the token for all boards.
+pub(super) fn check(id: &str, value: &str) -> Result<(), Trouble> {
+    if id.is_empty() || id == SIZE {
+        return Err(Kind::ReadOnly.because("a token cannot be changed"));
+    }
+    if !is_id(id) {
+        return Err(Kind::Field.because("an id has letters, digits, - and ., at most 64"));
+    }
+    let is_named =
+        |part: &str| part.split_once('=').is_some_and(|(name, url)| !name.is_empty() && url.contains("://"));
+    if value.len() > limits::DISCOVERY_VALUE_BYTES_MAX || !value.split(',').all(is_named) {
+        let cause = format!(
+            "the value is not NAME=URL[,NAME=URL], of at most {} bytes",
+            limits::DISCOVERY_VALUE_BYTES_MAX
+        );
+        return Err(Kind::Field.because(cause));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_can_be_registered() {
+        let longest = format!("a=http://{}", "b".repeat(limits::DISCOVERY_VALUE_BYTES_MAX - 9));
+        for good in ["a=http://b:1", "a=http://b:1,a=https://[::1]:2", &longest] {
+            assert!(check("8e9e05c52164694d", good).is_ok(), "{good}");
+        }
+        for bad in ["", "a", "=http://b:1", "a=b", "a=http://b:1,", "a=http://b:1,c", &format!("{longest}b")]
+        {
+            assert!(check("8e9e05c52164694d", bad).is_err(), "{bad}");
+        }
+        for bad in ["", SIZE, "_config", "a/b"] {
+            assert!(check(bad, "a=http://b:1").is_err(), "{bad}");
+        }
+    }
+}

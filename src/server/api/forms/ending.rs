@@ -1,0 +1,107 @@
+//! The request headers that make the server end a request while the client is still waiting. `Grpc-Timeout` sets a
+//! deadline. `Grpc-Metadata-hasleader` ends a stream when there is no leader.
+
+use std::{
+    pin::Pin,
+    time::{Duration, Instant},
+};
+
+use async_io::Timer;
+use futures_lite::future::{or, pending};
+use solder_base::types::Error;
+
+use super::errors::{Code, Refusal};
+use crate::{api::Api, http::Requester};
+
+/// The deadline and the leader requirement from a request's headers.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::api) struct Ending {
+    /// The client would rather try another member than use one without a leader.
+    pub(in crate::api) wants_leader: bool,
+    until: Option<Instant>,
+}
+
+impl Ending {
+    pub(in crate::api) fn of(requester: &Requester<'_>) -> Result<Ending, Refusal> {
+        let timeout = requester.header("grpc-timeout").filter(|text| !text.is_empty());
+        let timeout = timeout.map(|text| {
+            let wrong = || {
+                let message = format!("invalid grpc-timeout: {}", String::from_utf8_lossy(text));
+                Refusal::told(Code::InvalidArgument, message)
+            };
+            time(text).ok_or_else(wrong)
+        });
+        let timeout = timeout.transpose()?.filter(|time| !time.is_zero());
+        // etcd clients send this metadata to require a leader.
+        let wants_leader = requester.header("grpc-metadata-hasleader") == Some(b"true");
+        // A timeout that overflows the clock counts as no timeout.
+        Ok(Ending { wants_leader, until: timeout.and_then(|time| Instant::now().checked_add(time)) })
+    }
+
+    /// Returns whether the request has a timeout. Most requests have none.
+    pub(in crate::api) fn is_limited(self) -> bool {
+        self.until.is_some()
+    }
+
+    /// Returns after the client's timeout.
+    pub(in crate::api) async fn timeout(self) -> Refusal {
+        match self.until {
+            Some(until) => drop(Timer::at(until).await),
+            None => pending().await,
+        }
+        Refusal::of_write(Error::Timeout)
+    }
+
+    /// Returns a future that completes when a stream or a waiting call has to end. Returns `None` if the request has
+    /// neither header, so that it needs no allocation.
+    pub(in crate::api) fn of_long(self, api: &Api) -> Option<Pin<Box<dyn Future<Output = Refusal> + '_>>> {
+        let lost = async move {
+            if self.wants_leader {
+                api.member.leader_lost().await
+            } else {
+                pending().await
+            }
+            Refusal::from(Error::NoLeader)
+        };
+        (self.wants_leader || self.is_limited())
+            .then(|| Box::pin(or(lost, self.timeout())) as Pin<Box<dyn Future<Output = Refusal> + '_>>)
+    }
+}
+
+/// Parses a gRPC timeout, which is a number and a unit: `5S`, `100m`.
+fn time(text: &[u8]) -> Option<Duration> {
+    let (unit, digits) = text.split_last()?;
+    let nanoseconds: u64 = match unit {
+        b'H' => 3_600_000_000_000,
+        b'M' => 60_000_000_000,
+        b'S' => 1_000_000_000,
+        b'm' => 1_000_000,
+        b'u' => 1000,
+        b'n' => 1,
+        _ => return None,
+    };
+    let number: i64 = str::from_utf8(digits).ok()?.parse().ok()?;
+    Some(match u64::try_from(number) {
+        Ok(number) => Duration::from_nanos(number.saturating_mul(nanoseconds)),
+        // A negative timeout has already expired.
+        Err(_) => Duration::from_nanos(1),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_as_in_grpc() {
+        let good = [("5S", 5000), ("100m", 100), ("2M", 120_000), ("1H", 3_600_000), ("7000u", 7), ("0m", 0)];
+        for (text, ms) in good {
+            assert_eq!(time(text.as_bytes()), Some(Duration::from_millis(ms)), "{text}");
+        }
+        assert!(time(b"99999999999999H").is_some_and(|time| time > Duration::from_secs(1 << 30)));
+        assert_eq!(time(b"-5S"), Some(Duration::from_nanos(1)));
+        for bad in ["", "S", "5", "5s", "5 S", "1.5S", "99999999999999999999S"] {
+            assert_eq!(time(bad.as_bytes()), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,507 @@
+//! API errors. This file maps each error to its gRPC code, its HTTP status and etcd's message. No other file contains
+//! numeric status codes.
+
+use std::{borrow::Cow, time::Duration};
+
+use solder_base::types::{AuthError, Error, explained, limits};
+use solder_client::rpc::{self, ParseError};
+use solder_node::member::InviteError;
+
+use crate::http::{BodyError, Closed};
+
+/// HTTP statuses for responses that do not come from a `Refusal`.
+pub(in crate::api) mod status {
+    pub(in crate::api) const OK: u16 = 200;
+    pub(in crate::api) const ACCEPTED: u16 = 202;
+    pub(in crate::api) const CREATED: u16 = 201;
+    pub(in crate::api) const MOVED: u16 = 301;
+    pub(in crate::api) const NOT_MODIFIED: u16 = 304;
+    pub(in crate::api) const BAD_REQUEST: u16 = 400;
+    pub(in crate::api) const UNAUTHORIZED: u16 = 401;
+    pub(in crate::api) const FORBIDDEN: u16 = 403;
+    pub(in crate::api) const NOT_FOUND: u16 = 404;
+    pub(in crate::api) const METHOD_NOT_ALLOWED: u16 = 405;
+    pub(in crate::api) const PRECONDITION_FAILED: u16 = 412;
+    pub(in crate::api) const UNSUPPORTED: u16 = 415;
+    pub(in crate::api) const UNAVAILABLE: u16 = 503;
+}
+
+/// gRPC's codes. They display as in the label `grpc_code` of etcd's metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+pub(in crate::api) enum Code {
+    #[display("OK")]
+    Ok = 0,
+    Canceled = 1,
+    Unknown = 2,
+    InvalidArgument = 3,
+    DeadlineExceeded = 4,
+    NotFound = 5,
+    PermissionDenied = 7,
+    ResourceExhausted = 8,
+    FailedPrecondition = 9,
+    OutOfRange = 11,
+    Unimplemented = 12,
+    Internal = 13,
+    Unavailable = 14,
+    DataLoss = 15,
+    Unauthenticated = 16,
+}
+
+impl Code {
+    /// As grpc-gateway's `HTTPStatusFromCode`.
+    pub(in crate::api) fn status(self) -> u16 {
+        match self {
+            Code::Ok => status::OK,
+            Code::Canceled => 499,
+            Code::Unknown | Code::Internal | Code::DataLoss => 500,
+            Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => status::BAD_REQUEST,
+            Code::DeadlineExceeded => 504,
+            Code::NotFound => status::NOT_FOUND,
+            Code::PermissionDenied => status::FORBIDDEN,
+            Code::ResourceExhausted => 429,
+            Code::Unimplemented => 501,
+            Code::Unavailable => status::UNAVAILABLE,
+            Code::Unauthenticated => status::UNAUTHORIZED,
+        }
+    }
+}
+
+/// An API error: the reason why a request was rejected or failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::api) struct Refusal {
+    pub(in crate::api) code: Code,
+    /// etcd's message, if etcd has one for this error. Clients match on it.
+    pub(in crate::api) message: Cow<'static, str>,
+    /// The cause and the fix, for people. It is sent in a separate field, which etcd clients ignore.
+    pub(in crate::api) explanation: Option<String>,
+    /// The time after which the same request may succeed, where it is known.
+    pub(in crate::api) retry_after_s: Option<u64>,
+    /// The member error that this was converted from, if any.
+    pub(in crate::api) error: Option<Error>,
+}
+
+impl Refusal {
+    pub(in crate::api) fn told(code: Code, message: impl Into<Cow<'static, str>>) -> Refusal {
+        Refusal { code, message: message.into(), explanation: None, retry_after_s: None, error: None }
+    }
+
+    const fn fixed(code: Code, message: &'static str) -> Refusal {
+        Refusal { code, message: Cow::Borrowed(message), explanation: None, retry_after_s: None, error: None }
+    }
+
+    pub(in crate::api) const METHOD: Refusal = Refusal::fixed(Code::Unimplemented, "Method Not Allowed");
+    pub(in crate::api) const PATH: Refusal = Refusal::fixed(Code::NotFound, "Not Found");
+    pub(in crate::api) const ABSENT: Refusal =
+        Refusal::fixed(Code::Unimplemented, "not implemented by this version of solder");
+    pub(in crate::api) const OTHER_CA: Refusal = Refusal::fixed(
+        Code::PermissionDenied,
+        "nothing was saved: the key in that data directory belongs to no member of the saved cluster: name the data directory \
+         of a member with --with-authority=DIR",
+    );
+    pub(in crate::api) const NO_CA_KEY: Refusal = Refusal::fixed(
+        Code::FailedPrecondition,
+        "this member has no CA key, so it cannot save the cluster's invitations: name a voter with --endpoints",
+    );
+    pub(in crate::api) const MEMBER_URLS: Refusal =
+        Refusal::fixed(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
+    pub(in crate::api) const NO_SETTINGS: Refusal = Refusal::fixed(
+        Code::InvalidArgument,
+        "there is no setting to change: give heartbeatInterval, electionTimeout (in milliseconds), voters, replaceAfter (in \
+         seconds), maxLearners or size",
+    );
+    pub(in crate::api) const DOWNGRADE_FORMAT: Refusal =
+        Refusal::fixed(Code::InvalidArgument, "etcdserver: wrong downgrade target version format");
+    pub(in crate::api) const DOWNGRADE_TARGET: Refusal =
+        Refusal::fixed(Code::InvalidArgument, "etcdserver: invalid downgrade target version");
+    pub(in crate::api) const DOWNGRADE_NONE: Refusal =
+        Refusal::fixed(Code::FailedPrecondition, "etcdserver: no inflight downgrade job");
+    pub(in crate::api) const MALFORMED_BODY: Refusal =
+        Refusal::fixed(Code::InvalidArgument, "the chunks of the body are malformed");
+    pub(in crate::api) const BUSY: Refusal =
+        Refusal::fixed(Code::Unavailable, "too many requests have large bodies: try again later");
+    pub(in crate::api) const ESCAPE: Refusal =
+        Refusal::fixed(Code::InvalidArgument, "the path has a % without two hex digits");
+    pub(in crate::api) const REVISION: Refusal =
+        Refusal::fixed(Code::InvalidArgument, "rev is not a revision");
+    pub(in crate::api) const ETAG: Refusal =
+        Refusal::fixed(Code::InvalidArgument, "If-Match has something else than entity tags such as \"7\"");
+
+    pub(in crate::api) const SESSION_EXPIRED: Refusal =
+        Refusal::fixed(Code::Unknown, "mutex: session is expired");
+    pub(in crate::api) const NOT_ELECTED: Refusal = Refusal::fixed(Code::Unknown, "election: not leader");
+    pub(in crate::api) const NONE_ELECTED: Refusal = Refusal::fixed(Code::Unknown, "election: no leader");
+    pub(in crate::api) const LEADER_FIELD: Refusal =
+        Refusal::fixed(Code::Unknown, "\"leader\" field must be provided");
+    pub(in crate::api) const TURNS: Refusal = Refusal::fixed(
+        Code::Unavailable,
+        "too many calls wait for their turn on this board: ask another one",
+    );
+    pub(in crate::api) const STOPPED: Refusal =
+        Refusal::fixed(Code::Unavailable, "etcdserver: server stopped");
+
+    pub(in crate::api) const TOKEN_SIZE: Refusal =
+        Refusal::fixed(Code::InvalidArgument, "size is not a whole number from 1 to 9");
+    pub(in crate::api) const TOKEN_OF_STRANGER: Refusal = Refusal::fixed(
+        Code::PermissionDenied,
+        "discovery tokens are made only for clients on this board itself: ask at a loopback address, or start the board with \
+         --discovery-public",
+    );
+    pub(in crate::api) const TOKEN_OF_PAGE: Refusal =
+        Refusal::fixed(Code::PermissionDenied, "web pages of other sites cannot make discovery tokens");
+    pub(in crate::api) const TOO_MANY_LOGINS: Refusal = Refusal::fixed(
+        Code::ResourceExhausted,
+        "etcdserver: too many requests: this board checks one password at a time: try again later",
+    );
+    pub(in crate::api) const TOKENS_AT_ONCE: Refusal =
+        Refusal::fixed(Code::Unavailable, "too many discovery tokens are being made: try again later");
+
+    /// The limit on tokens is reached.
+    pub(in crate::api) fn too_many_tokens(most: u64) -> Refusal {
+        let days = limits::DISCOVERY_TTL_S / 86_400;
+        let message = format!(
+            "there are {most} discovery tokens, and no more are allowed: each expires {days} days after it was made"
+        );
+        Refusal::told(Code::Unavailable, message)
+    }
+
+    /// A remote client has reached its rate limit for discovery tokens. It may create the next token after `left`.
+    pub(in crate::api) fn too_many_tokens_of_stranger(left: Duration) -> Refusal {
+        let seconds = (left + Duration::from_millis(999)).as_secs();
+        let (most, minutes) = (limits::DISCOVERY_STRANGER_TOKENS_MAX, seconds.div_ceil(60));
+        let message = format!(
+            "{most} discovery tokens were made from this address: another can be made in {minutes} minutes"
+        );
+        Refusal { retry_after_s: Some(seconds), ..Refusal::told(Code::ResourceExhausted, message) }
+    }
+
+    /// A request that is larger than etcd's gRPC server would accept, counted without base64.
+    pub(in crate::api) fn too_large(bytes: usize, bytes_max: usize) -> Refusal {
+        let message = format!("grpc: received message larger than max ({bytes} vs. {bytes_max})");
+        Refusal::told(Code::ResourceExhausted, message)
+    }
+
+    pub(in crate::api) fn parameter(name: &str, known: &[&str]) -> Refusal {
+        let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+        let message = format!("unknown parameter {name:?}: there are {known}");
+        Refusal::told(Code::InvalidArgument, message)
+    }
+
+    pub(in crate::api) fn switch(name: &str, value: &str) -> Refusal {
+        let message = format!("{name}: {value:?} is neither true nor false");
+        Refusal::told(Code::InvalidArgument, message)
+    }
+
+    /// Converts to code `Unknown` and replaces the message's `etcdserver` prefix. etcd does not map these errors to
+    /// gRPC codes in locks, elections and some operator calls.
+    pub(in crate::api) fn unmapped(self, prefix: &str) -> Refusal {
+        let rest = self.message.strip_prefix("etcdserver: ").unwrap_or(&self.message);
+        Refusal {
+            message: format!("{prefix}: {rest}").into(),
+            code: Code::Unknown,
+            explanation: None,
+            ..self
+        }
+    }
+
+    /// Removes the explanation. In etcd, the errors of streams have no extra fields.
+    pub(in crate::api) fn plain(self) -> Refusal {
+        Refusal { explanation: None, ..self }
+    }
+
+    /// A local failure with a Solder-specific message.
+    pub(in crate::api) fn unknown(message: String) -> Refusal {
+        Refusal::told(Code::Unknown, message)
+    }
+
+    /// Converts the error of a write. Unlike a read, a write that timed out may still take effect, so etcd reports
+    /// the two timeouts differently.
+    pub(in crate::api) fn of_write(error: Error) -> Refusal {
+        match error {
+            Error::Timeout => Refusal::fixed(Code::DeadlineExceeded, "context deadline exceeded"),
+            error => error.into(),
+        }
+    }
+
+    /// The candidate's key was deleted, or its lease expired or was revoked, before it became the leader. etcd would
+    /// report that the candidate has won.
+    pub(in crate::api) fn candidate_gone() -> Refusal {
+        let explanation =
+            Some("the candidate's key is gone: its lease has ended, or it has resigned".to_owned());
+        Refusal { explanation, ..Refusal::NOT_ELECTED }
+    }
+
+    /// Converts an error for the lock and election services. There, etcd passes on the message but not the code.
+    /// Solder keeps the codes that make clients retry on another member.
+    pub(in crate::api) fn of_recipe(self) -> Refusal {
+        match self.code {
+            Code::Unavailable | Code::DeadlineExceeded => self,
+            _ => Refusal { code: Code::Unknown, ..self },
+        }
+    }
+
+    pub(in crate::api) fn status(&self) -> u16 {
+        self.code.status()
+    }
+
+    /// Returns whether a missing leader could be the cause.
+    pub(in crate::api) fn is_for_lack_of_leader(&self) -> bool {
+        matches!(self.code, Code::DeadlineExceeded | Code::Unavailable)
+            || self.error == Some(Error::NotLeader)
+    }
+
+    /// The message and its explanation in one line.
+    pub(in crate::api) fn text(&self) -> Cow<'_, str> {
+        match &self.explanation {
+            Some(why) => explained(&self.message, why).into(),
+            None => Cow::Borrowed(&self.message),
+        }
+    }
+
+    /// The response body of a failed unary call.
+    pub(in crate::api) fn body(&self) -> Vec<u8> {
+        self.json(self.message.to_string())
+    }
+
+    /// The last line of a failed stream.
+    pub(in crate::api) fn line(&self) -> Vec<u8> {
+        [b"{\"error\":", &self.json(String::new())[..], b"}"].concat()
+    }
+
+    /// `error` repeats the message in the field where older clients look for it.
+    fn json(&self, error: String) -> Vec<u8> {
+        let failure = rpc::Failure { error, code: self.code as i32, message: self.message.to_string() };
+        let mut json = rpc::encode(&failure);
+        if let Some(why) = &self.explanation {
+            json.pop();
+            rpc::key(&mut json, "\"explanation\":");
+            rpc::text(&mut json, why);
+            json.push(b'}');
+        }
+        json
+    }
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Refusal {
+        Refusal { error: Some(error.clone()), ..Refusal::told(code_of(&error), error.to_string()) }
+    }
+}
+
+fn code_of(error: &Error) -> Code {
+    match error {
+        Error::Auth(error) => code_of_auth(*error),
+        Error::PrivateKeys => Code::PermissionDenied,
+        Error::EmptyKey
+        | Error::KeyTooLong { .. }
+        | Error::KeyNotFound
+        | Error::ValueProvided
+        | Error::LeaseProvided
+        | Error::TooManyOps
+        | Error::DuplicateKey
+        | Error::RequestTooLarge
+        | Error::BadTimeouts { .. }
+        | Error::OutOfRange { .. } => Code::InvalidArgument,
+        Error::Compacted(_) | Error::FutureRevision | Error::LeaseTtlTooLarge => Code::OutOfRange,
+        Error::NoSpace | Error::TooManyLeases | Error::TooManyAlarms | Error::TooManyRequests => {
+            Code::ResourceExhausted
+        }
+        Error::Corrupt => Code::DataLoss,
+        Error::LeaseNotFound | Error::MemberNotFound => Code::NotFound,
+        Error::LeaseExists
+        | Error::NotLeader
+        | Error::MemberExists
+        | Error::PeerUrlExists
+        | Error::NameTaken
+        | Error::KnownByKeys
+        | Error::TooManyLearners
+        | Error::MemberRemoved(_)
+        | Error::NotLearner
+        | Error::LearnerNotReady
+        | Error::NotCapable
+        | Error::Founded
+        | Error::BadLeaderTransferee => Code::FailedPrecondition,
+        Error::NoLeader
+        | Error::NotReady
+        | Error::Founding { .. }
+        | Error::IsLearner
+        | Error::LeaderChanged
+        | Error::Timeout
+        | Error::TransferTimeout
+        | Error::MembershipBusy
+        | Error::UnhealthyCluster => Code::Unavailable,
+        // etcd has no mapping for this error.
+        Error::NotEnoughStartedMembers => Code::Unknown,
+    }
+}
+
+fn code_of_auth(error: AuthError) -> Code {
+    match error {
+        AuthError::UserNameEmpty
+        | AuthError::RoleNameEmpty
+        | AuthError::PermissionNotGiven
+        | AuthError::InvalidChange
+        | AuthError::WrongPassword
+        | AuthError::OldRevision => Code::InvalidArgument,
+        AuthError::RootUserMissing
+        | AuthError::RootRoleMissing
+        | AuthError::UserExists
+        | AuthError::UserNotFound
+        | AuthError::RoleExists
+        | AuthError::RoleNotFound
+        | AuthError::RoleNotGranted
+        | AuthError::PermissionNotGranted
+        | AuthError::NotEnabled => Code::FailedPrecondition,
+        AuthError::InvalidToken => Code::Unauthenticated,
+        AuthError::Denied => Code::PermissionDenied,
+        AuthError::TooManyUsers => Code::ResourceExhausted,
+        // etcd has no mapping for this error.
+        AuthError::NoPassword => Code::Unknown,
+    }
+}
+
+impl From<AuthError> for Refusal {
+    fn from(error: AuthError) -> Refusal {
+        Error::from(error).into()
+    }
+}
+
+impl From<InviteError> for Refusal {
+    fn from(error: InviteError) -> Refusal {
+        match error {
+            InviteError::Refused(why) => Refusal::told(Code::FailedPrecondition, why),
+            InviteError::Failed(error) => Refusal::of_write(error),
+        }
+    }
+}
+
+impl From<rpc::proto::Malformed> for Refusal {
+    fn from(error: rpc::proto::Malformed) -> Refusal {
+        Refusal::told(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
+    }
+}
+
+impl From<ParseError> for Refusal {
+    fn from(error: ParseError) -> Refusal {
+        Refusal::told(Code::InvalidArgument, error.to_string())
+    }
+}
+
+/// Why a handler failed: an API error to send to the client, or a connection that is closed or has to be closed.
+#[derive(Debug)]
+pub(in crate::api) enum Fault {
+    Refused(Refusal),
+    Closed,
+}
+
+impl Fault {
+    /// Converts a failure to read the response of a write that was already applied. The code becomes `Unknown`, because
+    /// the usual codes would make clients repeat the write.
+    pub(in crate::api) fn after_write(self) -> Fault {
+        let Fault::Refused(Refusal { message, .. }) = self else { return self };
+        Refusal::unknown(format!("the write was applied, but its response could not be read: {message}"))
+            .into()
+    }
+
+    /// Changes the refusal, if there is one.
+    pub(in crate::api) fn map(self, change: impl FnOnce(Refusal) -> Refusal) -> Fault {
+        match self {
+            Fault::Refused(refusal) => Fault::Refused(change(refusal)),
+            Fault::Closed => Fault::Closed,
+        }
+    }
+}
+
+impl<R: Into<Refusal>> From<R> for Fault {
+    fn from(refusal: R) -> Fault {
+        Fault::Refused(refusal.into())
+    }
+}
+
+impl From<BodyError> for Fault {
+    fn from(error: BodyError) -> Fault {
+        match error {
+            BodyError::Closed => Fault::Closed,
+            BodyError::TooLarge { .. } => Error::RequestTooLarge.into(),
+            BodyError::Malformed => Refusal::MALFORMED_BODY.into(),
+            BodyError::Busy => Refusal::BUSY.into(),
+        }
+    }
+}
+
+impl From<Closed> for Fault {
+    fn from(_: Closed) -> Fault {
+        Fault::Closed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn codes_statuses_and_texts() {
+        let cases = [
+            (Error::EmptyKey.into(), 3, 400, "etcdserver: key is not provided"),
+            (
+                Error::Compacted(solder_base::types::Revision(7)).into(),
+                11,
+                400,
+                "etcdserver: mvcc: required revision has been compacted",
+            ),
+            (Error::NoSpace.into(), 8, 429, "etcdserver: mvcc: database space exceeded"),
+            (Error::Corrupt.into(), 15, 500, "etcdserver: corrupt cluster"),
+            (
+                Error::Founding { missing: 1, size: 3 }.into(),
+                14,
+                503,
+                "etcdserver: not ready: waiting for 1 more of 3 boards",
+            ),
+            (Error::LeaseNotFound.into(), 5, 404, "etcdserver: requested lease not found"),
+            (Error::LeaseExists.into(), 9, 400, "etcdserver: lease already exists"),
+            (Error::Timeout.into(), 14, 503, "etcdserver: request timed out"),
+            (Refusal::of_write(Error::Timeout), 4, 504, "context deadline exceeded"),
+            (Refusal::of_write(Error::NoSpace), 8, 429, "etcdserver: mvcc: database space exceeded"),
+            (Refusal::METHOD, 12, 501, "Method Not Allowed"),
+            (
+                Refusal::too_large(2200017, 2097152),
+                8,
+                429,
+                "grpc: received message larger than max (2200017 vs. 2097152)",
+            ),
+        ];
+        for (refusal, code, status, text) in cases {
+            let refusal: Refusal = refusal;
+            assert_eq!((refusal.code as i32, refusal.status(), &*refusal.message), (code, status, text));
+        }
+    }
+
+    #[test]
+    fn bodies() {
+        let refusal = Refusal::from(Error::EmptyKey);
+        let text = "etcdserver: key is not provided";
+        let body = format!(r#"{{"error":"{text}","code":3,"message":"{text}"}}"#);
+        assert_eq!(String::from_utf8(refusal.body()), Ok(body));
+        let line = format!(r#"{{"error":{{"code":3,"message":"{text}"}}}}"#);
+        assert_eq!(String::from_utf8(refusal.line()), Ok(line));
+        // The explanation follows the fields that clients match on.
+        let refusal = Refusal { explanation: Some("1 of 3 \"voters\"".into()), ..refusal };
+        let body =
+            format!(r#"{{"error":"{text}","code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}"#);
+        assert_eq!(String::from_utf8(refusal.body()), Ok(body));
+        let line =
+            format!(r#"{{"error":{{"code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}}}"#);
+        assert_eq!(String::from_utf8(refusal.line()), Ok(line));
+        assert_eq!(refusal.text(), format!("{text}: 1 of 3 \"voters\""));
+    }
+
+    #[test]
+    fn a_failure_after_a_write_does_not_invite_a_retry() {
+        for error in [Error::NoLeader, Error::Timeout, Error::NotReady, Error::TooManyRequests] {
+            let Fault::Refused(refusal) = Fault::from(error).after_write() else {
+                panic!("it has a message")
+            };
+            assert_eq!((refusal.code, refusal.status()), (Code::Unknown, 500));
+            assert!(refusal.message.starts_with("the write was applied"), "{}", refusal.message);
+        }
+    }
+}

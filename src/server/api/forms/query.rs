@@ -1,0 +1,65 @@
+//! Parses the query string of a URL.
+
+use solder_base::input;
+
+use super::errors::Refusal;
+use crate::http::decode_query;
+
+#[derive(Debug, Default)]
+pub(in crate::api) struct Query(Vec<(String, String)>);
+
+impl Query {
+    pub(in crate::api) fn first(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| &**value)
+    }
+
+    pub(in crate::api) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| &**value)
+    }
+
+    /// Reads a boolean parameter. It is true if present, unless its value is one such as `false` or `no`.
+    /// Fails if the value is not a boolean.
+    pub(in crate::api) fn switch(&self, name: &str) -> Result<bool, Refusal> {
+        match self.first(name) {
+            None => Ok(false),
+            Some("") => Ok(true),
+            Some(value) => input::switch(value).ok_or_else(|| Refusal::switch(name, value)),
+        }
+    }
+}
+
+/// Parses a query. If any parameter cannot be decoded, the whole query is ignored.
+pub(in crate::api) fn lenient(query: Option<&str>) -> Query {
+    Query(query.and_then(|query| decode_query(query).ok()).unwrap_or_default())
+}
+
+/// Parses a query, and rejects parameters that cannot be decoded or are not in `known`. If the typo `?tll=10s` were
+/// ignored, the value would never expire.
+pub(in crate::api) fn strict(query: Option<&str>, known: &[&str]) -> Result<Query, Refusal> {
+    let pairs = decode_query(query.unwrap_or_default()).map_err(|_| Refusal::ESCAPE)?;
+    match pairs.iter().find(|(key, _)| !known.contains(&&**key)) {
+        Some((key, _)) => Err(Refusal::parameter(key, known)),
+        None => Ok(Query(pairs)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters() {
+        let query = lenient(Some("exclude=A&verbose&exclude=B&x=%zz"));
+        assert!(query.first("exclude").is_none());
+        let query = lenient(Some("exclude=A&verbose&exclude=B+C&f=No&g=perhaps"));
+        assert_eq!(query.all("exclude").collect::<Vec<_>>(), ["A", "B C"]);
+        assert_eq!((query.first("verbose"), query.first("none")), (Some(""), None));
+        assert_eq!(["verbose", "f", "none"].map(|name| query.switch(name)), [Ok(true), Ok(false), Ok(false)]);
+        let refusal = query.switch("g").unwrap_err();
+        assert_eq!(refusal.message, "g: \"perhaps\" is neither true nor false");
+        assert!(strict(None, &[]).is_ok());
+        assert!(strict(Some("prefix"), &["prefix"]).is_ok());
+        let refusal = strict(Some("tll=1"), &["prefix", "ttl"]).unwrap_err();
+        assert_eq!(refusal.message, "unknown parameter \"tll\": there are prefix, ttl");
+    }
+}

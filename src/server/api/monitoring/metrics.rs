@@ -1,0 +1,402 @@
+//! `/metrics` in the Prometheus text format. A metric has etcd's name if it has the same meaning, so that dashboards
+//! for etcd work.
+
+use std::{
+    collections::BTreeSet,
+    fmt::{Display, Write},
+    time::Duration,
+};
+
+use solder_base::types::{Histogram, KeyRange, NodeId};
+use solder_control::device::{Level, Report, UNKNOWN};
+use solder_node::member::{Figures, PeerFigures, Status};
+
+use crate::{
+    api::{
+        Api, SERVER_VERSION,
+        calls::Counters,
+        forms::status,
+        monitoring::{Wear, process::Process},
+        rights::Caller,
+    },
+    http::{Closed, Exchange, Head, Traffic},
+};
+
+/// The value of etcd's `cluster_version` label, which omits the patch version.
+const CLUSTER_MINOR: &str = "3.5";
+
+pub(in crate::api) async fn handle(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    let mut page = Page(String::with_capacity(8 << 10));
+    page.member(&api.member.figures());
+    page.peers(api.member.id(), &api.member.peer_figures());
+    page.positions(api);
+    page.conditions(api);
+    page.promotions(&api.counters);
+    page.cluster(api.member.cluster_level());
+    if let Ok(status) = api.member.status().await {
+        page.store(&status);
+    }
+    // The first count scans the store slice by slice. Later counts reuse most of the result.
+    if let Ok(keys) = api.count(KeyRange::all(), true).await {
+        page.gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.", keys);
+    }
+    page.calls(&api.counters);
+    page.traffic(exchange.traffic());
+    #[cfg(feature = "gpio")]
+    if let Some(devices) = api.devices.as_ref().and_then(|view| view.own()) {
+        page.devices(devices.reported());
+        let (board, mut readable) = (api.member.name(), Vec::new());
+        for (name, report) in devices.reports().await {
+            let need =
+                solder_node::auth::Need::Read(KeyRange::single(format!("devices/{board}/{name}").as_bytes()));
+            if !report.device.line.is_empty()
+                && api.authorize(caller, crate::api::rights::Needs::of(need)).await.is_ok()
+            {
+                readable.push((name, report));
+            }
+        }
+        page.device_states(&board, &readable);
+    }
+    page.process(&Process::look());
+    if let Some(wear) = api.wear.wear() {
+        page.wear(&wear);
+    }
+    page.build();
+    let content_type = "text/plain; version=0.0.4; charset=utf-8";
+    exchange.reply(Head { status: status::OK, content_type, headers: &[] }, page.0.as_bytes()).await
+}
+
+struct Page(String);
+
+/// Writing to a `String` cannot fail.
+const WRITTEN: &str = "a string takes what memory takes";
+
+/// Writes metrics: kind, name, value or values, and help.
+macro_rules! metrics {
+    ($page:ident, $($kind:ident $name:literal = $value:expr, $help:literal;)*) => {
+        $($page.$kind($name, $help, $value);)*
+    };
+}
+
+impl Page {
+    fn one(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
+        self.about(name, kind, help);
+        writeln!(self.0, "{name} {value}").expect(WRITTEN);
+    }
+
+    fn about(&mut self, name: &str, kind: &str, help: &str) {
+        writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}").expect(WRITTEN);
+    }
+
+    fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
+        self.one(name, "gauge", help, value);
+    }
+
+    #[cfg(feature = "gpio")]
+    fn devices(&mut self, reported: solder_edge::devices::Reported) {
+        metrics! { self,
+            counter "solder_device_reports_bytes_total" = reported.bytes, "What the devices of this member have written into the log since its start.";
+            gauge "solder_device_reports_limit_bytes_per_day" = reported.bytes_a_day, "What they may write in a day: --device-report-bytes.";
+        }
+    }
+
+    fn device_states(&mut self, board: &str, reports: &[(String, Report)]) {
+        let of = |value: fn(&Report) -> Option<f64>| {
+            reports.iter().filter_map(move |(name, report)| {
+                let [board, name, unit] = [board, name, &report.device.unit].map(escape);
+                Some((format!("board=\"{board}\",device=\"{name}\",unit=\"{unit}\""), value(report)?))
+            })
+        };
+        metrics! { self,
+            gauges "solder_device_up" = of(|report| Some((report.state != UNKNOWN).into())), "Whether the state of a device is known.";
+            gauges "solder_device_state" = of(|report| Level::parse(&report.state).map(Level::fraction)), "The level of an input or output, from 0 (off) to 1 (on).";
+            gauges "solder_device_value" = of(|report| report.state.parse().ok()), "The value of a sensor or counter.";
+        }
+    }
+
+    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
+        self.one(name, "counter", help, value);
+    }
+
+    fn histogram<const FIRST_US: u64, const BUCKETS: usize>(
+        &mut self,
+        name: &str,
+        help: &str,
+        histogram: &Histogram<FIRST_US, BUCKETS>,
+    ) {
+        self.about(name, "histogram", help);
+        self.buckets(name, "", histogram);
+    }
+
+    /// `label` is empty, or ends with a comma.
+    fn buckets<const FIRST_US: u64, const BUCKETS: usize>(
+        &mut self,
+        name: &str,
+        label: &str,
+        histogram: &Histogram<FIRST_US, BUCKETS>,
+    ) {
+        for (bound, count) in histogram.buckets() {
+            writeln!(self.0, "{name}_bucket{{{label}le=\"{}\"}} {count}", seconds(bound)).expect(WRITTEN);
+        }
+        let (count, sum) = (histogram.count(), seconds(histogram.sum()));
+        let alone = label.strip_suffix(',').map(|label| format!("{{{label}}}")).unwrap_or_default();
+        let infinite = format!("{name}_bucket{{{label}le=\"+Inf\"}} {count}");
+        writeln!(self.0, "{infinite}\n{name}_sum{alone} {sum}\n{name}_count{alone} {count}").expect(WRITTEN);
+    }
+
+    /// Values of one metric, each with its labels.
+    fn samples(&mut self, name: &str, values: impl IntoIterator<Item = (String, impl Display)>) {
+        for (labels, value) in values {
+            writeln!(self.0, "{name}{{{labels}}} {value}").expect(WRITTEN);
+        }
+    }
+
+    fn gauges(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (String, impl Display)>) {
+        self.about(name, "gauge", help);
+        self.samples(name, values);
+    }
+
+    fn counters(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (String, u64)>) {
+        self.about(name, "counter", help);
+        self.samples(name, values);
+    }
+
+    /// Writes the per-peer metrics, with etcd's labels.
+    fn peers(&mut self, me: NodeId, peers: &[PeerFigures]) {
+        metrics! { self,
+            gauges "etcd_server_id" = [(format!("server_id=\"{me}\""), 1)], "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.";
+        }
+        // A board that is alone has no peers to report.
+        if peers.is_empty() {
+            return;
+        }
+        let of = |label: &str, value: fn(&PeerFigures) -> u64| {
+            let values = peers.iter().map(|peer| (format!("{label}=\"{}\"", peer.id), value(peer)));
+            values.collect::<Vec<_>>()
+        };
+        metrics! { self,
+            gauges "etcd_network_active_peers" = of(&format!("Local=\"{me}\",Remote"), |peer| peer.is_active.into()), "The current number of active peer connections.";
+            counters "etcd_network_peer_sent_bytes_total" = of("To", |peer| peer.bytes_sent), "The total number of bytes sent to peers.";
+            counters "etcd_network_peer_received_bytes_total" = of("From", |peer| peer.bytes_received), "The total number of bytes received from peers.";
+            counters "etcd_network_peer_sent_failures_total" = of("To", |peer| peer.dropped), "The total number of send failures from peers.";
+            counters "etcd_network_peer_received_failures_total" = of("From", |peer| peer.malformed), "The total number of receive failures from peers.";
+        }
+        let name = "etcd_network_peer_round_trip_time_seconds";
+        self.about(name, "histogram", "Round-Trip-Time histogram between peers");
+        for PeerFigures { id, round_trips, .. } in peers {
+            self.buckets(name, &format!("To=\"{id}\","), round_trips);
+        }
+    }
+
+    fn positions(&mut self, api: &Api) {
+        if let Some(source) = api.member.source() {
+            metrics! { self,
+                gauges "solder_source" = [(format!("source=\"{source}\""), 1)], "The member that sends this one its entries.";
+            }
+        }
+        let known = api.member.positions_here().into_iter().filter_map(|(one, age)| {
+            let labels = format!("member=\"{}\",source=\"{}\"", one.id, one.source);
+            Some(((labels.clone(), one.behind?), (labels, age.as_secs())))
+        });
+        let (behind, ages): (Vec<_>, Vec<_>) = known.unzip();
+        if !behind.is_empty() {
+            metrics! { self,
+                gauges "solder_member_behind_entries" = behind, "On the leader: committed entries that a member lacks.";
+                gauges "solder_member_position_age_seconds" = ages, "On the leader: how long ago that was so.";
+            }
+        }
+    }
+
+    fn conditions(&mut self, api: &Api) {
+        let labels = api.member.conditions().into_iter().map(|one| {
+            let subject = escape(&one.subject);
+            (format!("code=\"{}\",severity=\"{}\",subject=\"{subject}\"", one.code, one.severity), 1)
+        });
+        metrics! { self,
+            gauge "solder_current" = u8::from(api.member.is_current()), "Whether this member receives and applies the cluster's changes.";
+            gauges "solder_condition" = labels.collect::<BTreeSet<_>>(), "1 for each condition that this member reports.";
+        }
+    }
+
+    /// In etcd, the leader counts promotions. In Solder, the member that received the request counts them.
+    fn promotions(&mut self, counters: &Counters) {
+        metrics! { self,
+            counter "etcd_server_learner_promote_successes" = counters.promoted.get(), "The total number of successful learner promotions that this member was asked for.";
+        }
+        let failures = counters.not_promoted.borrow();
+        if !failures.is_empty() {
+            let failures = failures.iter().map(|(reason, count)| (format!("Reason=\"{reason}\""), *count));
+            metrics! { self,
+                counters "etcd_server_learner_promote_failures" = failures, "The total number of failed learner promotions (likely learner not ready) that this member was asked for.";
+            }
+        }
+    }
+
+    fn cluster(&mut self, level: u32) {
+        if level > 0 {
+            metrics! { self,
+                gauges "etcd_cluster_version" = [(format!("cluster_version=\"{CLUSTER_MINOR}\""), 1)], "Which version is running. 1 for 'cluster_version' label with current cluster version";
+            }
+        }
+    }
+
+    fn member(&mut self, figures: &Figures) {
+        let flag = u8::from;
+        metrics! { self,
+            gauge "etcd_server_has_leader" = flag(figures.has_leader), "Whether or not a leader exists.";
+            gauge "etcd_server_is_leader" = flag(figures.is_leader), "Whether or not this member is a leader.";
+            counter "etcd_server_leader_changes_seen_total" = figures.leader_changes, "The number of leader changes seen.";
+            gauge "etcd_server_proposals_committed_total" = figures.proposals_committed, "The total number of consensus proposals committed.";
+            gauge "etcd_server_proposals_applied_total" = figures.proposals_applied, "The total number of consensus proposals applied.";
+            gauge "etcd_server_proposals_pending" = figures.proposals_pending, "The current number of pending proposals to commit.";
+            counter "etcd_server_proposals_failed_total" = figures.proposals_failed, "The total number of failed proposals seen.";
+            counter "etcd_server_slow_apply_total" = figures.slow_applies, "The total number of slow apply requests.";
+            histogram "etcd_disk_wal_fsync_duration_seconds" = &figures.log_syncs, "The latency distributions of fsync called by WAL.";
+            histogram "etcd_disk_backend_commit_duration_seconds" = &figures.flushes, "The latency distributions of commit called by backend.";
+            gauge "etcd_debugging_mvcc_current_revision" = figures.revision, "The current revision of store.";
+            gauge "etcd_debugging_mvcc_compact_revision" = figures.compacted, "The revision of the last compaction in store.";
+            gauge "etcd_debugging_mvcc_watch_stream_total" = figures.watch_streams, "Total number of watch streams.";
+            gauge "etcd_debugging_mvcc_watcher_total" = figures.watchers, "Total number of watchers.";
+            gauge "etcd_debugging_mvcc_slow_watcher_total" = figures.slow_watchers, "Total number of unsynced slow watchers.";
+            gauge "etcd_debugging_mvcc_pending_events_total" = figures.pending_events, "Total number of pending events to be sent.";
+            gauge "solder_store_pending_bytes" = figures.pending_bytes, "Bytes of changes that are in the log and not yet in the database.";
+            counter "solder_slow_requests_total" = figures.slow_requests, "Requests that took longer than --warning-unary-request-duration.";
+        }
+    }
+
+    fn store(&mut self, status: &Status) {
+        metrics! { self,
+            gauge "etcd_mvcc_db_total_size_in_bytes" = status.db_size_bytes, "Total size of the underlying database physically allocated in bytes.";
+            gauge "etcd_mvcc_db_total_size_in_use_in_bytes" = status.db_in_use_bytes, "Total size of the underlying database logically in use in bytes.";
+            gauge "etcd_server_quota_backend_bytes" = status.quota_bytes, "Current backend storage quota size in bytes.";
+            gauge "etcd_server_is_learner" = u8::from(status.is_learner), "Whether or not this member is a learner.";
+        }
+    }
+
+    fn traffic(&mut self, traffic: &Traffic) {
+        metrics! { self,
+            counter "etcd_network_client_grpc_received_bytes_total" = traffic.received_bytes(), "The total number of bytes received from clients, by gRPC or otherwise.";
+            counter "etcd_network_client_grpc_sent_bytes_total" = traffic.sent_bytes(), "The total number of bytes sent to clients, by gRPC or otherwise.";
+        }
+    }
+
+    fn calls(&mut self, counters: &Counters) {
+        let call = |(service, method): (&str, &str), kind: &str| {
+            format!("grpc_method=\"{method}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
+        };
+        let (started, handled) = (counters.started.borrow(), counters.handled.borrow());
+        let started = started.iter().map(|(&method, &(kind, count))| (call(method, kind), count));
+        let handled = handled.iter().map(|(&(service, method, code), &(kind, count))| {
+            (format!("grpc_code=\"{code}\",{}", call((service, method), kind)), count)
+        });
+        metrics! { self,
+            counters "grpc_server_started_total" = started, "Total number of RPCs started on the server.";
+            counters "grpc_server_handled_total" = handled, "Total number of RPCs completed on the server, regardless of success or failure.";
+        }
+    }
+
+    fn process(&mut self, process: &Process) {
+        if let Some(seconds) = process.cpu_seconds {
+            let help = "Total user and system CPU time spent in seconds.";
+            self.counter("process_cpu_seconds_total", help, seconds);
+        }
+        metrics! { self,
+            known "process_start_time_seconds" = process.start_time_seconds, "Start time of the process since unix epoch in seconds.";
+            known "process_resident_memory_bytes" = process.resident_bytes, "Resident memory size in bytes.";
+            known "process_virtual_memory_bytes" = process.virtual_bytes, "Virtual memory size in bytes.";
+            known "process_open_fds" = process.open_fds, "Number of open file descriptors.";
+            known "process_max_fds" = process.max_fds, "Maximum number of open file descriptors.";
+        }
+    }
+
+    /// Writes the SD card wear metrics. Values that are not known yet are omitted.
+    fn wear(&mut self, wear: &Wear) {
+        metrics! { self,
+            counter "solder_disk_written_bytes_total" = wear.bytes, "What this member has written to its disk for log and database since its start.";
+            known "solder_disk_written_bytes_per_day" = wear.bytes_a_day(), "The same in a day: the mean of the last week, or since the start.";
+            known "solder_card_endurance_bytes" = wear.card_endurance_bytes, "What can be written to a new card: --card-endurance.";
+            known "solder_card_lifetime_seconds" = wear.card_days().map(|days| days.saturating_mul(86_400)), "How long a new card lasts at this rate.";
+        }
+    }
+
+    fn known(&mut self, name: &str, help: &str, value: Option<impl Display>) {
+        if let Some(value) = value {
+            self.gauge(name, help, value);
+        }
+    }
+
+    fn build(&mut self) {
+        let of = |label: &str, version: &str| [(format!("{label}=\"{version}\""), 1)];
+        metrics! { self,
+            gauges "etcd_server_version" = of("server_version", SERVER_VERSION), "Which version is running. 1 for 'server_version' label with current version.";
+            gauges "solder_build_info" = of("version", env!("CARGO_PKG_VERSION")), "The version of solder.";
+        }
+    }
+}
+
+fn escape(label: &str) -> String {
+    label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+}
+
+/// Converts to seconds that print in the shortest exact form: 0.001, 8.192.
+fn seconds(time: Duration) -> f64 {
+    // One rounding, not two: 1.6384 and not 1.6383999999999999.
+    time.as_nanos() as f64 / 1e9
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::forms::Code;
+    use solder_client::rpc::{Call, PutRequest};
+
+    #[test]
+    fn names_as_dashboards_know_them() {
+        let counters = Counters::default();
+        let put = || counters.start(PutRequest::TARGET);
+        put().end(Code::Ok);
+        put().end(Code::Ok);
+        put().end(Code::InvalidArgument);
+        let _running = put();
+        let mut page = Page(String::new());
+        page.member(&Figures { has_leader: true, ..Figures::default() });
+        page.calls(&counters);
+        for line in [
+            "# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 1\n",
+            "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.001\"} 0\n",
+            "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"8.192\"} 0\n",
+            "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"+Inf\"} 0\n",
+            "etcd_disk_wal_fsync_duration_seconds_sum 0\n",
+            "grpc_server_started_total{grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 4\n",
+            "grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 2\n",
+            "grpc_server_handled_total{grpc_code=\"InvalidArgument\",grpc_method=\"Put\",",
+        ] {
+            assert!(page.0.contains(line), "{line} in\n{}", page.0);
+        }
+    }
+
+    /// Every line is a comment or a sample, and every sample follows its `# TYPE` line.
+    #[test]
+    fn the_page_can_be_read() {
+        let mut page = Page(String::new());
+        page.member(&Figures::default());
+        page.process(&Process::look());
+        page.build();
+        let mut kind = "";
+        for line in page.0.lines() {
+            match line.strip_prefix("# TYPE ") {
+                Some(about) => kind = about.split(' ').next().unwrap(),
+                None if line.starts_with("# HELP ") => {}
+                None => {
+                    let (name, value) = line.rsplit_once(' ').unwrap();
+                    assert!(name.starts_with(kind), "{line} after {kind}");
+                    assert!(value.parse::<f64>().is_ok(), "{line}");
+                }
+            }
+        }
+    }
+}

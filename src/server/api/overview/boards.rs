@@ -1,0 +1,220 @@
+//! Builds the status of every board as JSON, with the wording of `solder member list` and `solder endpoint status`.
+//!
+//! Only a board itself knows its disk usage, version and problems. `others` fetches them from the other boards.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::{Rc, Weak},
+    time::{Duration, Instant},
+};
+
+use futures_lite::future::zip;
+use serde_json::{Value, json};
+use solder_base::{
+    logging,
+    signal::within,
+    types::{Error, KeyRange, NodeId},
+};
+use solder_client::rpc::{Condition, conditions};
+use solder_core::autopilot::Contact;
+use solder_node::member::{MemberInfo, MemberRole, Status};
+
+use super::{Api, others::Unknown, summary::reported};
+use crate::api::monitoring::{Wear, words};
+
+/// The timeout for fetching roles from the leader, which may have just failed. After it, the local view is shown.
+const ROLES_WITHIN: Duration = Duration::from_secs(1);
+
+/// The fix for a lost quorum. The status shows it immediately, because its reader has time to think. Error messages
+/// mention recovery only after ten minutes.
+const LAST_RESORT: &str = "start the other boards, or repair the network. As a last resort, if they are lost for good, run `sudo solder \
+                           recover` on a board that is still online";
+
+/// The key that names the board that `solder demo` cuts off.
+const DEMO: &str = "demo/cut-off";
+
+/// The status of all boards at one point in time, as JSON text.
+#[derive(Default, PartialEq, Eq)]
+pub(in crate::api) struct Seen {
+    /// The status of each board, by member ID.
+    pub(in crate::api) boards: BTreeMap<String, String>,
+    pub(in crate::api) cluster: String,
+    /// The names of the boards that are offline.
+    pub(in crate::api) offline: Vec<String>,
+}
+
+/// A short-lived cache of `Seen`, shared by all open web UIs. It is freed when the last of them closes.
+#[derive(Default)]
+pub(super) struct Look(RefCell<Option<(Instant, Weak<Seen>)>>);
+
+impl Look {
+    const SHARED_FOR: Duration = Duration::from_secs(1);
+
+    fn recent(&self) -> Option<Rc<Seen>> {
+        let look = self.0.borrow();
+        let (at, seen) = look.as_ref()?;
+        seen.upgrade().filter(|_| at.elapsed() < Look::SHARED_FOR)
+    }
+}
+
+/// Returns this board's own status.
+pub(super) async fn own(api: &Api) -> Result<Value, Error> {
+    let status = api.member.status().await?;
+    let (cluster, own): (Vec<_>, Vec<_>) =
+        api.member.conditions().into_iter().partition(|one| one.member.is_empty());
+    let wear = api.wear.wear();
+    Ok(json!({
+        "id": api.member.id().to_string(),
+        "version": env!("CARGO_PKG_VERSION"),
+        "disk": disk(api, &status),
+        "written": wear.as_ref().map(Wear::written),
+        "card": wear.as_ref().and_then(Wear::card),
+        "conditions": own,
+        "notes": notes(&own),
+        "cluster": notes(&cluster),
+    }))
+}
+
+/// Formats conditions as text for older versions of `solder status`, which do not support conditions.
+fn notes(conditions: &[Condition]) -> Vec<String> {
+    conditions.iter().map(Condition::to_string).collect()
+}
+
+fn disk(api: &Api, status: &Status) -> String {
+    let size = words::size;
+    let data = format!("{} of {} for data used", size(status.db_in_use_bytes), size(status.quota_bytes));
+    match api.member.disk() {
+        Some(disk) => {
+            format!("{data}; {} of {} free on the disk", size(disk.free_bytes), size(disk.size_bytes))
+        }
+        None => data,
+    }
+}
+
+pub(in crate::api) async fn all(api: &Api) -> Result<Rc<Seen>, Error> {
+    if let Some(seen) = api.overview.look.recent() {
+        return Ok(seen);
+    }
+    let seen = Rc::new(look(api).await?);
+    api.overview.look.0.replace(Some((Instant::now(), Rc::downgrade(&seen))));
+    Ok(seen)
+}
+
+async fn look(api: &Api) -> Result<Seen, Error> {
+    let me = own(api).await?;
+    let leader = api.member.status().await?.leader;
+    let (roles, mut all) = zip(roles(api), api.member.cluster_conditions()).await;
+    // Several members may report the same condition. `board` adds a separate condition for each offline board.
+    let mut seen = BTreeSet::new();
+    all.retain(|one| {
+        !one.is(conditions::BOARD_OFFLINE) && seen.insert((one.code.clone(), one.member.clone()))
+    });
+    all.iter_mut()
+        .filter(|one| one.is(conditions::NO_QUORUM))
+        .for_each(|one| LAST_RESORT.clone_into(&mut one.fix));
+    let mut offline = Vec::new();
+    let (unreached, awaited) = (api.member.unreached(&roles), api.member.awaited(&roles));
+    let boards = api.member.members(false).await?.into_iter().map(|info| {
+        let role = roles.iter().find(|role| role.id == info.id);
+        let contact = match () {
+            () if unreached.contains(&info.id) => Contact::Lost,
+            () if awaited.contains(&info.id) => Contact::Awaited,
+            () => Contact::There,
+        };
+        let known = if info.id == api.member.id() { Ok(me.clone()) } else { api.overview.others.of(info.id) };
+        offline.extend((contact == Contact::Lost).then(|| info.name.clone()));
+        (info.id.to_string(), board(api, &info, role, leader, contact, known, &all).to_string())
+    });
+    let boards = boards.collect();
+    let demo = api.member.read_here(KeyRange::single(DEMO.as_bytes())).await?.0;
+    let cut_off = demo.first().map(|row| String::from_utf8_lossy(&row.value).into_owned());
+    let cluster = json!({
+        "conditions": all.iter().filter(|one| one.member.is_empty()).collect::<Vec<_>>(),
+        "notes": me["cluster"],
+        "hasLeader": leader.is_some(),
+        "asked": api.member.name(),
+        "demo": cut_off,
+    });
+    Ok(Seen { boards, cluster: cluster.to_string(), offline })
+}
+
+/// Fetches the members' roles. Returns an empty list after an error or a timeout.
+async fn roles(api: &Api) -> Vec<MemberRole> {
+    within(ROLES_WITHIN, api.member.roles()).await.and_then(Result::ok).unwrap_or_default()
+}
+
+fn board(
+    api: &Api,
+    info: &MemberInfo,
+    role: Option<&MemberRole>,
+    leader: Option<NodeId>,
+    contact: Contact,
+    known: Result<Value, Unknown>,
+    all: &[Condition],
+) -> Value {
+    let kind = match () {
+        () if leader == Some(info.id) => "leader",
+        () if info.is_learner => "learner",
+        () => "voter",
+    };
+    let name = if info.name.is_empty() { format!("member {}", info.id) } else { info.name.clone() };
+    let mut own: Vec<Condition> =
+        all.iter().filter(|one| one.member == info.id.to_string()).cloned().collect();
+    let unreached = if contact == Contact::Lost { api.member.how_unreached(info.id) } else { None };
+    let (known, unknown) = match known {
+        _ if contact == Contact::Lost => {
+            own.push(offline(&name, unreached.as_deref(), leader.is_some()));
+            (Value::Null, None)
+        }
+        Ok(known) => (known, None),
+        Err(unknown) if unknown.is_trouble => {
+            own.push(
+                conditions::BOARD_UNRESPONSIVE
+                    .with(unknown.why, "check whether its process is stopped or its disk is stuck"),
+            );
+            (Value::Null, None)
+        }
+        Err(unknown) => (Value::Null, Some(unknown.why)),
+    };
+    // Conditions do not arrive over the peer connections from older versions, or while there is no leader.
+    if known["conditions"].is_null() || leader.is_none() && info.id != api.member.id() {
+        own.extend(reported(&known));
+    }
+    let own: Vec<Condition> = own.into_iter().map(|one| one.about_board(info.id, name.clone())).collect();
+    let state = match contact {
+        Contact::Lost => "away",
+        Contact::Awaited => "awaited",
+        Contact::There if own.iter().any(Condition::needs_attention) => "warning",
+        Contact::There => "good",
+    };
+    json!({
+        "id": info.id.to_string(),
+        "name": name,
+        "role": kind,
+        "why": role.map(|role| role.why.clone()),
+        "since": role.filter(|role| role.since_s > 0).map(|role| logging::utc(role.since_s)),
+        "state": state,
+        "isStale": own.iter().any(Condition::makes_stale),
+        "conditions": own,
+        "unreached": unreached,
+        "isHere": info.id == api.member.id(),
+        "version": known["version"],
+        "disk": known["disk"],
+        "written": known["written"],
+        "card": known["card"],
+        "notes": notes(if contact == Contact::Lost { &[] } else { &own }),
+        "unknown": unknown,
+    })
+}
+
+fn offline(name: &str, how: Option<&str>, has_leader: bool) -> Condition {
+    let details = how.map_or("it is offline".to_owned(), |how| format!("it is offline ({how})"));
+    let remove = if has_leader {
+        format!(". If it is lost for good, run `solder member remove {name}`")
+    } else {
+        String::new()
+    };
+    conditions::BOARD_OFFLINE
+        .with(details, format!("check its power, its network and its solder service{remove}"))
+}

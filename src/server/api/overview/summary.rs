@@ -1,0 +1,168 @@
+//! Adds the headline and the list of all conditions to an overview. `solder status` also applies this to overviews from older servers.
+
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use solder_client::rpc::{Condition, conditions};
+
+/// Sets the fields `summary` and `conditions`.
+pub fn summarize(overview: &mut Value) {
+    let boards = items(&overview["boards"]);
+    let mut all = reported(&overview["cluster"]);
+    for board in boards {
+        all.extend(reported(board).into_iter().map(|condition| about(text(&board["name"]), condition)));
+    }
+    let is_offline =
+        |name: &Value| boards.iter().any(|board| board["name"] == *name && board["state"] == "away");
+    all.extend(
+        items(&overview["devices"]).iter().filter(|item| !is_offline(&item["board"])).filter_map(of_device),
+    );
+    all.extend(
+        items(&overview["services"]).iter().filter_map(|item| of_service(item, is_offline(&item["board"]))),
+    );
+    all.extend(items(&overview["troubles"]).iter().map(|item| {
+        let (host, why) = (text(&item["host"]), text(&item["why"]));
+        let failed = conditions::TASK_FAILED.with(why, format!("check the command's log on {host}"));
+        about(&format!("on {host}"), failed)
+    }));
+    let summary = tolerance(boards, all.iter().any(Condition::blocks_writes));
+    if boards.len() == 2 && all.iter().all(|one| !one.blocks_writes() && !one.is(conditions::BOARD_OFFLINE)) {
+        let fix = "add a third board with `solder invite`. Any always-on machine can be the third voter";
+        all.push(
+            conditions::NO_FAILOVER.with("two boards keep two copies of the data, but cannot fail over", fix),
+        );
+    }
+    all.sort_by_key(|condition| ["error", "warning"].map(|severity| condition.severity != severity));
+    overview["summary"] =
+        format!("{} {}: {summary}", boards.len(), if boards.len() == 1 { "board" } else { "boards" }).into();
+    overview["conditions"] = json!(all);
+}
+
+/// The conditions of the cluster or of one board. Version 0.2.0 sends only notes.
+pub(super) fn reported(part: &Value) -> Vec<Condition> {
+    Vec::deserialize(&part["conditions"]).unwrap_or_else(|_| {
+        let offline = (part["state"] == "away").then(|| conditions::BOARD_OFFLINE.with("it is offline", ""));
+        items(&part["notes"]).iter().map(|note| Condition::from_note(text(note))).chain(offline).collect()
+    })
+}
+
+/// How many more boards may fail before writes stop.
+fn tolerance(boards: &[Value], is_blocked: bool) -> String {
+    let voters: Vec<&Value> = boards.iter().filter(|board| board["role"] != "learner").collect();
+    let online: Vec<&&Value> = voters.iter().filter(|board| board["state"] != "away").collect();
+    let current = online.iter().filter(|board| board["isStale"] != true);
+    let mut current: Vec<&str> = current.map(|board| text(&board["name"])).collect();
+    current.sort_unstable();
+    let (count, quorum) = (voters.len(), voters.len() / 2 + 1);
+    match current.len().checked_sub(quorum) {
+        _ if boards.len() == 1 => {
+            "no other board has a copy of its data. Add one with `solder invite`".to_owned()
+        }
+        _ if online.len() < quorum => {
+            format!("no quorum, {} of {count} voters online. Writes are blocked", online.len())
+        }
+        None => format!("only {} of {count} voters can store changes. Writes are blocked", current.len()),
+        // Boards count as online for a moment after they have failed.
+        _ if is_blocked => "writes are blocked".to_owned(),
+        Some(0) => format!("no failover. Writes stop if {} fails", current.join(" or ")),
+        Some(1) => "one may fail".to_owned(),
+        Some(spare) => format!("{spare} may fail"),
+    }
+}
+
+fn of_device(item: &Value) -> Option<Condition> {
+    let (device, name) = (&item["device"], format!("{}/{}", text(&item["board"]), text(&item["name"])));
+    let reason = text(&device["reason"]);
+    // A program that has failed leaves the state known.
+    let is_stuck = !reason.is_empty() && device["wanted"]["why"] == reason;
+    let condition = match text(&device["health"]) {
+        "away" => return None,
+        health if health == "failed" || is_stuck => conditions::DEVICE_FAILED
+            .with(reason, "check its wiring, and its entry in the board's config file"),
+        _ if item["broken"].is_string() => conditions::AUTOMATION_BROKEN.with(
+            text(&item["broken"]),
+            "create the automation again, or remove it. See `solder gpio automations`",
+        ),
+        _ if device["throttled"] == true => conditions::DEVICE_THROTTLED
+            .with("throttled: it changes too often, so its reports or wires are delayed", ""),
+        _ => return None,
+    };
+    Some(about(&name, condition))
+}
+
+fn of_service(item: &Value, is_board_offline: bool) -> Option<Condition> {
+    let (instance, board) = (item["instance"].as_object()?, text(&item["board"]));
+    let condition = match instance.get("error").map_or("", text) {
+        _ if is_board_offline => conditions::SERVICE_DOWN
+            .with(format!("down, because {board} is offline"), format!("start {board}")),
+        _ if instance.get("healthy")? == true => return None,
+        error => conditions::SERVICE_DOWN.with(error, format!("check the program on {board}")),
+    };
+    Some(about(&format!("{} on {board}", text(&item["service"])), condition))
+}
+
+fn about(subject: &str, mut condition: Condition) -> Condition {
+    subject.clone_into(&mut condition.subject);
+    condition
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is a board: `v` a current voter, `o` an offline voter, `s` a stale voter, `l` a learner.
+    fn summary(boards: &str) -> Value {
+        let board = |(place, kind)| {
+            let (role, state) =
+                (if kind == 'l' { "learner" } else { "voter" }, if kind == 'o' { "away" } else { "good" });
+            json!({ "name": format!("b{place}"), "role": role, "state": state, "isStale": kind == 's' })
+        };
+        let mut overview = json!({ "boards": boards.chars().enumerate().map(board).collect::<Vec<_>>() });
+        summarize(&mut overview);
+        overview
+    }
+
+    #[test]
+    fn only_current_voters_count_towards_the_tolerance() {
+        for (boards, expected) in [
+            ("vl", "2 boards: no failover. Writes stop if b0 fails"),
+            ("vv", "2 boards: no failover. Writes stop if b0 or b1 fails"),
+            ("vvvll", "5 boards: one may fail"),
+            ("vov", "3 boards: no failover. Writes stop if b0 or b2 fails"),
+            ("vvs", "3 boards: no failover. Writes stop if b0 or b1 fails"),
+            ("vos", "3 boards: only 1 of 3 voters can store changes. Writes are blocked"),
+            ("voo", "3 boards: no quorum, 1 of 3 voters online. Writes are blocked"),
+            ("vvvvv", "5 boards: 2 may fail"),
+            ("vvvvs", "5 boards: one may fail"),
+        ] {
+            assert_eq!(summary(boards)["summary"], expected);
+        }
+    }
+
+    #[test]
+    fn an_overview_of_an_older_server_gets_conditions() {
+        let device = |board, health| json!({ "board": board, "name": "lamp", "device": { "health": health, "reason": "no line" } });
+        let mut overview = json!({
+            "cluster": { "notes": ["no leader: 1 of 3 voters reachable"] },
+            "boards": [{ "name": "a", "notes": ["sending the store to member b", "the disk is full"] }, { "name": "b", "state": "away" }],
+            "devices": [device("a", "healthy"), device("a", "failed"), device("b", "failed")],
+        });
+        let mut unnoticed = json!({ "cluster": overview["cluster"], "boards": [{}, {}, {}] });
+        summarize(&mut unnoticed);
+        assert_eq!(unnoticed["summary"], "3 boards: writes are blocked");
+        summarize(&mut overview);
+        let found: Vec<_> =
+            reported(&overview).iter().map(|one| format!("{} {}", one.code, one.subject)).collect();
+        assert_eq!(
+            found,
+            ["no-leader cluster", "device-failed a/lamp", "other a", "board-offline b", "sending-store a"]
+        );
+    }
+}

@@ -1,0 +1,153 @@
+//! The web UI's view of one key: its value, lease and history. An edit or deletion succeeds only if the key still has
+//! the revision that the web UI displays.
+
+use serde_json::{Value, json};
+use solder_base::types::{
+    Bytes, Command, Error, KeyRange, LeaseId, Outcome, PutRequest, RangeRequest, Revision, TxnOp, hex,
+};
+use solder_control::device::txn;
+use solder_core::store::{Record, RevRecord};
+
+use super::{
+    Api, Caller, Code, Exchange, Fault, Need, Needs, Refusal, body, bytes_of, key_in, query, send_json,
+    tree::text, words, wrong,
+};
+
+/// The longest value that the web UI can edit. Longer values are available in full at `/kv/`.
+pub(super) const TEXT_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum number of versions in one response. Each version takes a separate read.
+const VERSIONS_MAX: usize = 10;
+
+fn request(key: &Bytes, revision: Revision) -> RangeRequest {
+    RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() }
+}
+
+async fn at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<RevRecord>, Error> {
+    let mut reader = api.member.range(request(key, revision), true).await?;
+    let slice = reader.next().await?;
+    Ok(slice.rows.iter().next().map(RevRecord::from))
+}
+
+/// Encodes a value: in full if it is editable text, otherwise only its start. The response has an age in seconds
+/// instead of a time, because a browser's clock is more reliable than a board's.
+fn value(api: &Api, row: &Record<'_>) -> Value {
+    let whole =
+        str::from_utf8(row.value).ok().filter(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0'));
+    let beginning = &row.value[..row.value.len().min(256)];
+    json!({
+        "value": whole.map_or_else(|| json!(text(beginning)), |whole| json!(whole)),
+        "canEdit": whole.is_some(),
+        "revision": row.rev.main.0,
+        "age": api.member.age_of(row.rev.main).map(|age| age.as_secs()),
+    })
+}
+
+pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let query = query::strict(exchange.query(), &["key"])?;
+    let key = key_in(&query, "key")?;
+    api.authorize(caller, Needs::of(Need::Read(KeyRange::single(key.clone())))).await?;
+    solder_core::store::check_range(&request(&key, Revision(0)))?;
+    let Some(row) = at(api, &key, Revision(0)).await? else {
+        return send_json(exchange, json!({ "key": hex(&key), "text": text(&key), "isGone": true })).await;
+    };
+    let mut answer = value(api, &row.as_record());
+    answer["key"] = json!(hex(&key));
+    answer["text"] = json!(text(&key));
+    answer["size"] = json!(words::size(row.value.len() as u64));
+    answer["version"] = json!(row.version);
+    if !row.lease.is_none() {
+        answer["lease"] = json!(lease(api, row.lease).await);
+    }
+    send_json(exchange, answer).await
+}
+
+/// Describes a lease. Only the leader tracks the remaining time, so it is unknown while there is no leader.
+async fn lease(api: &Api, id: LeaseId) -> String {
+    let name = format!("lease {:016x}", id.0);
+    match api.member.lease_time_to_live(id, false).await {
+        Ok(Some(left)) => {
+            let [left, whole] =
+                [left.ttl_s, left.granted_ttl_s].map(|seconds| words::span(seconds.max(0).unsigned_abs()));
+            format!("{name}: ends in {left} unless it is renewed, for {whole} each time")
+        }
+        Ok(None) => format!("{name}: has just ended"),
+        Err(error) => format!("{name}: {}", api.explain(error.into()).text()),
+    }
+}
+
+/// The versions before a revision, the newest first.
+pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let query = query::strict(exchange.query(), &["key", "before"])?;
+    let key = key_in(&query, "key")?;
+    api.authorize(caller, Needs::of(Need::Read(KeyRange::single(key.clone())))).await?;
+    let before = query.first("before").and_then(|text| text.parse::<i64>().ok()).filter(|before| *before > 0);
+    let mut before = before.ok_or(Refusal::REVISION)?;
+    let mut versions = Vec::new();
+    let end = loop {
+        if versions.len() == VERSIONS_MAX {
+            break None;
+        }
+        // Revision 0 would read the newest version.
+        let found = if before > 1 { at(api, &key, Revision(before - 1)).await } else { Ok(None) };
+        match found {
+            Ok(Some(row)) => {
+                versions.push(value(api, &row.as_record()));
+                before = row.rev.main.0;
+            }
+            Ok(None) => break Some("The key did not exist before."),
+            Err(Error::Compacted(_)) => {
+                break Some("Older values are not kept: the history before them was compacted.");
+            }
+            Err(error) => return Err(error.into()),
+        }
+    };
+    send_json(exchange, json!({ "versions": versions, "before": before, "end": end })).await
+}
+
+/// Parses the key and the revision that the web UI displays. Revision 0 means that the key does not exist.
+fn shown(request: &Value) -> Result<(Bytes, Revision), Refusal> {
+    let key = bytes_of(request["key"].as_str().unwrap_or_default())?;
+    let revision = request["revision"].as_i64().filter(|revision| *revision >= 0).ok_or(Refusal::REVISION)?;
+    Ok((key, Revision(revision)))
+}
+
+pub(super) async fn change(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let request = body(exchange).await?;
+    let (key, shown) = shown(&request)?;
+    let value = request["value"].as_str().ok_or_else(|| wrong("there is no value"))?;
+    api.check_value(caller, &key, value.as_bytes()).await?;
+    // A changed value keeps its lease.
+    let ignore_lease = shown > Revision(0);
+    let put = PutRequest { key: key.clone(), value: value.into(), ignore_lease, ..PutRequest::default() };
+    only_if_shown(api, key, shown, TxnOp::Put(put), exchange).await
+}
+
+pub(super) async fn delete(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let (key, shown) = shown(&body(exchange).await?)?;
+    let range = KeyRange::single(key.clone());
+    api.authorize(caller, Needs::of(Need::Delete(range.clone()))).await?;
+    only_if_shown(api, key, shown, txn::delete(range), exchange).await
+}
+
+async fn only_if_shown(
+    api: &Api,
+    key: Bytes,
+    shown: Revision,
+    op: TxnOp,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Fault> {
+    let applied = api.propose(Command::Txn(txn::if_unchanged(key, shown, vec![op]))).await?;
+    if let Outcome::Txn(txn) = applied.outcome
+        && txn.succeeded
+    {
+        return send_json(exchange, json!({ "revision": txn.revision.0 })).await;
+    }
+    let why = match shown {
+        Revision(0) => "there is such a key already: nothing was changed",
+        _ => {
+            "the key was changed by another client meanwhile: nothing was overwritten. Look at the new value, and change that"
+        }
+    };
+    Err(Refusal::told(Code::FailedPrecondition, why).into())
+}

@@ -1,0 +1,165 @@
+//! The server side of the web UI at `/`, which shows boards, devices, services and keys.
+//!
+//! ```text
+//!   files      /, /page/style.css, ..      static files embedded in the binary; they need no credential
+//!   login      /page/login                 exchanges a one-time code or a password for a cookie
+//!   events     /page/events?show=boards    the current state and every change, as server-sent events;
+//!                                          boards, devices and services have the format of `overview`
+//!   tree       /page/keys, /page/find      lists and searches keys, one screen at a time
+//!   key        /page/key, /page/history    reads, edits and deletes one key
+//!   gone       /page/gone                  deleted keys whose values may still be in the history
+//!   onward     /page/onward, /page/keep    one-time codes for failing over to another board's web UI
+//!   command    /page/device                switches an output, and waits for its board to confirm
+//!              /page/automation            validates an automation before the web UI writes its key
+//!   backup     /page/backup                downloads a snapshot
+//!   code       /page/qr                    encodes a QR code
+//!              /page/v3/..                 any RPC, with this browser's permissions
+//! ```
+//!
+//! - This module uses no resources while no browser has the web UI open.
+//! - Keys are sent in hexadecimal, because they can contain any bytes. All text is sent as JSON, and the web UI renders
+//!   it as text, never as HTML.
+//! - Cross-origin requests are rejected, regardless of `--cors`. Every change also needs the CSRF token that the web UI
+//!   receives from `events`.
+
+mod backup;
+mod code;
+#[cfg(feature = "gpio")]
+mod command;
+mod events;
+mod files;
+mod gone;
+mod key;
+mod login;
+mod onward;
+mod tree;
+
+use serde_json::Value;
+
+pub(super) use self::{files::is_wanted, login::is_open};
+use crate::{
+    api::{
+        Api, calls,
+        forms::{
+            Code, Fault, Refusal,
+            query::{self, Query},
+            status,
+            text::{self, NO_SNIFF, NO_STORE, send_json},
+        },
+        monitoring::words,
+        overview::{self, readable},
+        rest::wrong,
+        rights::{Caller, Needs},
+    },
+    http::{Closed, Exchange, Head},
+};
+use solder_base::types::{Bytes, Error, hex};
+use solder_node::{auth::Need, member::draw};
+
+/// The request header that carries the CSRF token.
+const TOKEN: &str = "solder-token";
+
+/// The maximum size of a request body: the longest editable value, escaped as JSON.
+const BODY_BYTES_MAX: usize = 6 * key::TEXT_BYTES_MAX + 4096;
+
+/// State shared by all browsers that use this server's web UI.
+pub(super) struct State {
+    /// The CSRF token. Other sites cannot read it, so they cannot make changes even if a browser sends their request.
+    token: String,
+    onward: onward::Onward,
+}
+
+impl State {
+    pub(super) fn new() -> State {
+        State { token: hex(draw()), onward: onward::Onward::default() }
+    }
+}
+
+/// `path`: what follows `/page`, or `/`.
+pub(super) async fn handle(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    if let Some(file) = files::find(path) {
+        return files::send(file, exchange).await;
+    }
+    if let Err(refusal) = overview::check_origin(exchange) {
+        return text::conclude(api, Err(refusal.into()), exchange).await;
+    }
+    let result = match exchange.method() {
+        "GET" => read(api, caller, path, exchange).await,
+        "POST" if path == "/login" => login::login(api, exchange).await,
+        "POST" if path == "/keep" => onward::keep(api, caller, exchange).await,
+        "POST" if !has_token(api, exchange) => {
+            Err(told("this change has no valid token: load the page again").into())
+        }
+        "POST" => match calls::find(path) {
+            Some(call) => return api.call(call, caller, exchange).await,
+            None => change(api, caller, path, exchange).await,
+        },
+        _ => return text::method_not_allowed(exchange, "GET, POST").await,
+    };
+    text::conclude(api, result, exchange).await
+}
+
+async fn read(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    match path {
+        "/events" => Box::pin(events::stream(api, caller, exchange)).await,
+        "/keys" | "/find" | "/key" | "/history" | "/gone" if api.member.only_listens() => {
+            Err(Error::IsLearner.into())
+        }
+        "/keys" => tree::list(api, caller, exchange).await,
+        "/find" => tree::find(api, caller, exchange).await,
+        "/key" => key::get(api, caller, exchange).await,
+        "/history" => key::history(api, caller, exchange).await,
+        "/onward" => Box::pin(onward::list(api, caller, exchange)).await,
+        "/gone" => gone::list(api, caller, exchange).await,
+        "/backup" => Box::pin(backup::download(api, caller, exchange)).await,
+        _ => overview::read(api, caller, path, exchange).await,
+    }
+}
+
+async fn change(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    match path {
+        "/change" => key::change(api, caller, exchange).await,
+        "/delete" => key::delete(api, caller, exchange).await,
+        "/qr" => code::answer(exchange).await,
+        #[cfg(feature = "gpio")]
+        "/device" => command::answer(api, caller, exchange).await,
+        #[cfg(feature = "gpio")]
+        "/automation" => command::check_automation(api, caller, exchange).await,
+        _ => Ok(text::not_found(exchange).await?),
+    }
+}
+
+fn told(why: &'static str) -> Refusal {
+    Refusal::told(Code::PermissionDenied, why)
+}
+
+fn has_token(api: &Api, exchange: &Exchange<'_>) -> bool {
+    exchange.header(TOKEN) == Some(api.page.token.as_bytes())
+}
+
+/// Reads the request body, which must be one JSON object.
+async fn body(exchange: &mut Exchange<'_>) -> Result<Value, Fault> {
+    let body = exchange.body(BODY_BYTES_MAX).await.map_err(|error| match error {
+        crate::http::BodyError::Closed => Fault::Closed,
+        error => wrong(error.to_string()).into(),
+    })?;
+    let object = serde_json::from_slice(&body).ok().filter(Value::is_object);
+    object.ok_or_else(|| wrong("the body is no JSON object").into())
+}
+
+fn bytes_of(digits: &str) -> Result<Bytes, Refusal> {
+    let pairs = digits.as_bytes().chunks(2);
+    let byte = |pair: &[u8]| solder_base::types::from_hex::<1>(str::from_utf8(pair).ok()?).map(|[byte]| byte);
+    let bytes: Option<Vec<u8>> = pairs.map(byte).collect();
+    bytes.map(Bytes::from).ok_or_else(|| wrong("a key is given as hexadecimal digits"))
+}
+
+/// Decodes a hexadecimal key from the query. A missing parameter is the empty key.
+fn key_in(query: &Query, name: &str) -> Result<Bytes, Refusal> {
+    bytes_of(query.first(name).unwrap_or_default())
+}

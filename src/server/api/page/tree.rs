@@ -1,0 +1,176 @@
+//! The web UI's key browser. It lists the keys under a prefix as a tree, with `/` separating folders, one screen at a
+//! time. It also searches key names.
+//!
+//! A folder costs one short read however many keys it contains, because the next read starts after the folder.
+
+use memchr::memmem;
+use serde_json::{Value, json};
+use solder_base::types::{Bytes, Error, KeyRange, RangeRequest, hex};
+use solder_core::store::Record;
+
+use super::{Api, Caller, Exchange, Fault, Need, Needs, key_in, query, readable, send_json, wrong};
+
+/// A screenful on a desktop.
+const ENTRIES_MAX: usize = 100;
+
+/// The number of rows per read. More rows would be wasted when one folder follows another.
+const ROWS: i64 = 50;
+
+/// The limit on the bytes read for one response, including values. Large values end a response early.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// The length of the value preview in the list.
+const VALUE_BYTES: usize = 120;
+
+/// The number of keys that one search request scans. The web UI requests the rest automatically.
+const SEARCHED_MAX: usize = 20_000;
+const FOUND_MAX: usize = 50;
+
+/// The entries of one response, and the key at which the next response starts.
+#[derive(Default)]
+struct Listed {
+    entries: Vec<Value>,
+    next: Option<Bytes>,
+}
+
+pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let query = query::strict(exchange.query(), &["below", "from"])?;
+    // For an access token that is limited to a prefix, start at that prefix.
+    let asked = key_in(&query, "below")?;
+    let prefix = readable(caller, &asked).unwrap_or(asked);
+    let range = KeyRange::prefix(&prefix);
+    api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
+    let from = key_in(&query, "from")?;
+    let listed = read(api, &prefix, KeyRange { key: from.max(range.key), ..range }).await?;
+    let next = listed.next.map(hex);
+    send_json(
+        exchange,
+        json!({ "below": hex(&prefix), "text": text(&prefix), "entries": listed.entries, "next": next }),
+    )
+    .await
+}
+
+async fn read(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listed, Error> {
+    let (mut listed, mut bytes) = (Listed::default(), 0);
+    loop {
+        let request = RangeRequest { range: range.clone(), limit: ROWS, ..RangeRequest::default() };
+        let mut reader = api.member.range(request, true).await?;
+        let (mut rows, mut folder): (i64, Option<Bytes>) = (0, None);
+        loop {
+            let slice = reader.next().await?;
+            for row in slice.rows.iter() {
+                rows += 1;
+                bytes += row.weight_bytes();
+                range.key = KeyRange::key_after(row.key);
+                if folder.as_ref().is_some_and(|folder| row.key.starts_with(folder)) {
+                    continue;
+                }
+                if listed.entries.len() >= ENTRIES_MAX || bytes > BYTES_MAX {
+                    listed.next = Some(row.key.into());
+                    // A single value can exceed the limit, so always return at least one entry.
+                    if !listed.entries.is_empty() {
+                        return Ok(listed);
+                    }
+                }
+                folder = folder_of(prefix, row.key);
+                listed.entries.push(entry(prefix, folder.as_deref(), &row));
+                listed.next = None;
+            }
+            if slice.end.is_some() {
+                break;
+            }
+        }
+        if rows < ROWS {
+            return Ok(listed);
+        }
+        if let Some(folder) = folder {
+            let behind = KeyRange::prefix(&folder).range_end;
+            // No key sorts after the last possible prefix.
+            if behind[..] == [0] {
+                return Ok(listed);
+            }
+            range.key = range.key.max(behind);
+        }
+        if range.is_empty() {
+            return Ok(listed);
+        }
+    }
+}
+
+/// Returns the folder directly under `prefix` that contains `key`, including the trailing `/`.
+fn folder_of(prefix: &[u8], key: &[u8]) -> Option<Bytes> {
+    let end = key[prefix.len()..].iter().position(|&byte| byte == b'/')?;
+    Some(Bytes::from(&key[..=prefix.len() + end]))
+}
+
+fn entry(prefix: &[u8], folder: Option<&[u8]>, row: &Record<'_>) -> Value {
+    match folder {
+        Some(folder) => json!({ "folder": hex(folder), "text": text(&folder[prefix.len()..]) }),
+        None => {
+            let value = &row.value[..row.value.len().min(VALUE_BYTES)];
+            json!({
+                "key": hex(row.key),
+                "text": text(&row.key[prefix.len()..]),
+                "value": text(value),
+                "isCut": value.len() < row.value.len(),
+                "hasLease": !row.lease.is_none(),
+            })
+        }
+    }
+}
+
+/// Converts bytes to text. Invalid UTF-8 becomes replacement characters.
+pub(super) fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+pub(super) async fn find(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let query = query::strict(exchange.query(), &["text", "from"])?;
+    let wanted = query.first("text").unwrap_or_default().to_lowercase();
+    if wanted.is_empty() {
+        return Err(wrong("text: there is nothing to search for").into());
+    }
+    let range = KeyRange::prefix(&readable(caller, b"").unwrap_or_default());
+    api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
+    let range = KeyRange { key: key_in(&query, "from")?.max(range.key), ..range };
+    let request =
+        RangeRequest { range, keys_only: true, limit: SEARCHED_MAX as i64, ..RangeRequest::default() };
+    let mut reader = api.member.range(request, true).await?;
+    let finder = memmem::Finder::new(wanted.as_bytes());
+    let (mut entries, mut searched, mut next) = (Vec::new(), 0, None);
+    'all: loop {
+        let slice = reader.next().await?;
+        for row in slice.rows.iter() {
+            searched += 1;
+            let key = text(row.key);
+            if finder.find(key.to_lowercase().as_bytes()).is_some() {
+                entries.push(json!({ "key": hex(row.key), "text": key }));
+            }
+            next = Some(hex(KeyRange::key_after(row.key)));
+            if entries.len() == FOUND_MAX {
+                break 'all;
+            }
+        }
+        if slice.end.is_some() {
+            next = next.filter(|_| searched == SEARCHED_MAX);
+            break;
+        }
+    }
+    send_json(exchange, json!({ "entries": entries, "searched": searched, "next": next })).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folders() {
+        let of = |prefix: &str, key: &str| {
+            folder_of(prefix.as_bytes(), key.as_bytes()).map(|folder| text(&folder))
+        };
+        assert_eq!(of("", "a/b/c").as_deref(), Some("a/"));
+        assert_eq!(of("a/", "a/b/c").as_deref(), Some("a/b/"));
+        assert_eq!(of("", "/boards/a").as_deref(), Some("/"));
+        assert_eq!((of("a/b/", "a/b/c"), of("", "lamp")), (None, None));
+    }
+}

@@ -1,0 +1,229 @@
+//! A watch as server-sent events (`text/event-stream`), for browsers and curl.
+//!
+//! ```text
+//! : watching from revision 8
+//!
+//! event: put
+//! data: {"key":"a","value":"1","rev":8}
+//! id: 8
+//!
+//! event: delete
+//! data: {"key":"a","rev":9}
+//! id: 9
+//! ```
+//!
+//! - The last event of a revision carries the revision as its id. A client that reconnects with that id in
+//!   `Last-Event-ID` misses nothing.
+//! - `?rev=8` starts at a past revision. `Last-Event-ID` takes precedence, because a browser reconnects with the
+//!   original URL.
+//! - While there are no events, the server sends a comment and an id every 15 seconds. They keep the connection open
+//!   and the client's position up to date.
+//! - `event: compacted` ends the stream: the events before the revision in its data no longer exist. To receive the
+//!   remaining events, reconnect with its id.
+
+use std::time::Duration;
+
+use futures_lite::future;
+use solder_base::{
+    signal::returning,
+    types::{Error, KeyRange, Revision, limits},
+};
+use solder_node::member::{SharedEvent, WatchEvent, WatchId, WatchNews, WatchRequest};
+
+use crate::{
+    api::{
+        Api, LARGE_BYTES,
+        calls::next_change,
+        forms::{Fault, Refusal, UNBUFFERED, status, text::NO_SNIFF},
+        rest::line,
+    },
+    http::{Closed, Exchange, Head},
+};
+
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+
+pub(in crate::api) async fn watch(
+    api: &Api,
+    range: KeyRange,
+    start: Option<Revision>,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Fault> {
+    api.member.replayed().await;
+    let start = resumed(exchange)?.or(start).unwrap_or(api.member.header().revision.next());
+    if range.key.is_empty() {
+        return Err(Error::EmptyKey.into());
+    }
+    if range.key.len() > limits::KEY_BYTES_MAX {
+        return Err(Error::KeyTooLong { bytes: range.key.len() }.into());
+    }
+    if start.0 < 1 {
+        return Err(Refusal::REVISION.into());
+    }
+    if api.member.is_corrupt() {
+        return Err(Error::Corrupt.into());
+    }
+    let mut stream = api.member.watch_stream();
+    let progress_notify = Some(KEEP_ALIVE);
+    let request = WatchRequest { range, start, progress_notify, ..WatchRequest::default() };
+    stream.create(WatchId(0), request)?;
+    let headers =
+        &[("Cache-Control", "no-cache"), UNBUFFERED, NO_SNIFF, ("Content-Security-Policy", "sandbox")];
+    exchange.start(Head { status: status::OK, content_type: "text/event-stream", headers }).await?;
+    let room = exchange.room();
+    exchange.chunk(format!(": watching from revision {start}\n\n").as_bytes()).await?;
+    loop {
+        let gone = returning(exchange.closed(), None);
+        let Some(message) = future::or(gone, async { Some(next_change(&mut stream, &room).await) }).await
+        else {
+            return Ok(exchange.finish().await?);
+        };
+        let message = match message {
+            Ok(message) => message,
+            // When the client reconnects, it gets the error as an HTTP status.
+            Err(error) => {
+                exchange.chunk(format!(": {error}\n\n").as_bytes()).await?;
+                return Ok(exchange.finish().await?);
+            }
+        };
+        let last = matches!(message.what, WatchNews::Compacted(_));
+        match &message.what {
+            WatchNews::Part(events) if has_large(events) => {
+                send_large(exchange, events, Some(message.revision)).await?;
+            }
+            WatchNews::Events(events) if has_large(events) => send_large(exchange, events, None).await?,
+            _ => {
+                let text = text(message.revision, &message.what);
+                drop(message);
+                exchange.chunk(&text).await?;
+            }
+        }
+        if last {
+            return Ok(exchange.finish().await?);
+        }
+    }
+}
+
+/// Returns the revision after the one in `Last-Event-ID`, if the client sent that header.
+fn resumed(exchange: &Exchange<'_>) -> Result<Option<Revision>, Refusal> {
+    let Some(id) = exchange.header("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
+    let id = std::str::from_utf8(id).ok().and_then(|text| text.trim().parse::<i64>().ok());
+    let start = id.and_then(|id| id.checked_add(1)).ok_or(Refusal::REVISION)?;
+    Ok(Some(Revision(start)))
+}
+
+fn text(revision: Revision, news: &WatchNews) -> Vec<u8> {
+    match news {
+        WatchNews::Progress => format!(": still here\nid: {revision}\n\n").into_bytes(),
+        WatchNews::Compacted(compacted) => {
+            let before = compacted.0 - 1;
+            format!("event: compacted\ndata: {{\"rev\":{compacted}}}\nid: {before}\n\n").into_bytes()
+        }
+        WatchNews::Part(events) => text_of(events, Some(revision)),
+        // The events sent before did not have the id of their revision, because more could follow.
+        WatchNews::Events(events) if events.is_empty() => format!("id: {revision}\n\n").into_bytes(),
+        WatchNews::Events(events) => text_of(events, None),
+    }
+}
+
+/// `open`: more events of this revision may follow.
+fn text_of(events: &[SharedEvent], open: Option<Revision>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (event, id) in with_ids(events, open) {
+        out.extend_from_slice(beginning(event));
+        line::write(&event.record.as_record(), &mut out);
+        out.extend(end_of(id));
+    }
+    out
+}
+
+/// Pairs each event with its id. Only the last event of a revision has one.
+fn with_ids(
+    events: &[SharedEvent],
+    open: Option<Revision>,
+) -> impl Iterator<Item = (&SharedEvent, Option<Revision>)> {
+    events.iter().enumerate().map(move |(index, event)| {
+        let this = event.record.rev.main;
+        let next = events.get(index + 1).map(|next| next.record.rev.main).or(open);
+        (event, (next != Some(this)).then_some(this))
+    })
+}
+
+fn beginning(event: &WatchEvent) -> &'static [u8] {
+    if event.record.tombstone { b"event: delete\ndata: " } else { b"event: put\ndata: " }
+}
+
+fn end_of(id: Option<Revision>) -> Vec<u8> {
+    id.map_or_else(|| b"\n\n".to_vec(), |revision| format!("\nid: {revision}\n\n").into_bytes())
+}
+
+fn has_large(events: &[SharedEvent]) -> bool {
+    events.iter().any(|event| event.record.value.len() >= LARGE_BYTES)
+}
+
+/// Sends events in chunks, so that the text of a large event is never in memory whole.
+async fn send_large(
+    exchange: &mut Exchange<'_>,
+    events: &[SharedEvent],
+    open: Option<Revision>,
+) -> Result<(), Closed> {
+    for (event, id) in with_ids(events, open) {
+        exchange.chunk(beginning(event)).await?;
+        for piece in line::pieces(&event.record.as_record()) {
+            exchange.chunk(&piece).await?;
+        }
+        exchange.chunk(&end_of(id)).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use solder_base::types::{KeyRev, LeaseId};
+    use solder_core::store::RevRecord;
+
+    fn event(main: i64, sub: u32, tombstone: bool) -> SharedEvent {
+        let record = RevRecord {
+            rev: KeyRev::new(main, sub),
+            key: b"a".into(),
+            value: b"1".into(),
+            create: Revision(main),
+            version: 1,
+            lease: LeaseId::NONE,
+            tombstone,
+        };
+        SharedEvent::from(WatchEvent::new(record, None))
+    }
+
+    #[test]
+    fn a_revision_has_its_id_at_its_end() {
+        let events = WatchNews::Events(vec![event(8, 0, false), event(8, 1, true), event(9, 0, true)]);
+        let wanted = concat!(
+            "event: put\ndata: {\"key\":\"a\",\"value\":\"1\",\"rev\":8}\n\n",
+            "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\nid: 8\n\n",
+            "event: delete\ndata: {\"key\":\"a\",\"rev\":9}\nid: 9\n\n",
+        );
+        assert_eq!(String::from_utf8(text(Revision(9), &events)).unwrap(), wanted);
+    }
+
+    #[test]
+    fn a_revision_in_parts_has_its_id_behind_its_end() {
+        let part = WatchNews::Part(vec![event(7, 0, false), event(8, 0, true), event(8, 1, true)]);
+        let wanted = concat!(
+            "event: put\ndata: {\"key\":\"a\",\"value\":\"1\",\"rev\":7}\nid: 7\n\n",
+            "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\n\n",
+            "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\n\n",
+        );
+        assert_eq!(String::from_utf8(text(Revision(8), &part)).unwrap(), wanted);
+        assert_eq!(text(Revision(8), &WatchNews::Events(Vec::new())), b"id: 8\n\n");
+        let last = "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\nid: 8\n\n";
+        assert_eq!(text(Revision(8), &WatchNews::Events(vec![event(8, 2, true)])), last.as_bytes());
+    }
+
+    #[test]
+    fn what_is_no_change() {
+        assert_eq!(text(Revision(9), &WatchNews::Progress), b": still here\nid: 9\n\n");
+        let compacted = b"event: compacted\ndata: {\"rev\":7}\nid: 6\n\n";
+        assert_eq!(text(Revision(9), &WatchNews::Compacted(Revision(7))), compacted);
+    }
+}

@@ -1,0 +1,443 @@
+//! Raw values below `/kv/<key>`, for use with curl.
+//!
+//! The key is everything after `/kv/`, percent-decoded and otherwise unchanged: `/kv//boards/a` is the key `/boards/a`.
+//!
+//! | request | response |
+//! |---|---|
+//! | `GET /kv/a` | the value; 404 if there is none. `ETag` is the key's mod revision |
+//! | `GET /kv/a/?prefix` | one JSON line for each key with this prefix (see `line`), in order of keys |
+//! | `GET /kv/a?watch`, `?watch&prefix` | server-sent events (see `events`) |
+//! | `PUT /kv/a` | stores the body; `ETag` is its revision |
+//! | `PUT /kv/devices/<this board>/lamp/set` | also works without a leader for this board's outputs: 202 |
+//! | `PUT /kv/a?ttl=10s` | stores the body until that time has passed |
+//! | `DELETE /kv/a` | 404 if there was none |
+//! | `DELETE /kv/a/?prefix` | `{"deleted":3}` |
+//!
+//! With `ttl`, the key gets its own lease. The lease of a replaced value expires later and deletes nothing.
+//!
+//! These headers make a PUT or DELETE conditional, with status 412 if the condition does not hold:
+//!
+//! - `If-Match: "7"` or `If-Match: "7", "9"`: the key has one of these mod revisions.
+//! - `If-Match: *`: the key exists.
+//! - `If-None-Match: *`: the key does not exist.
+//!
+//! A GET with `If-None-Match: "7"` returns 304 if the key has not changed.
+//!
+//! An error response is one line of text. Unknown parameters are rejected, because a value with a misspelt `ttl` would
+//! otherwise never expire.
+
+use solder_base::{
+    input,
+    types::{
+        Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
+        PutRequest, RangeRequest, Revision, TxnOp, TxnPart, TxnRequest, limits,
+    },
+};
+use solder_node::auth::Need;
+
+use crate::{
+    api::{
+        Api, LARGE_BYTES,
+        forms::{
+            Fault, Refusal, query, status,
+            text::{self, NO_SNIFF, text_head},
+        },
+        rest::{events, line, wrong},
+        rights::{Caller, Needs, named_client},
+    },
+    http::{Closed, Exchange, Head, decode_path},
+};
+
+const SLICE_BYTES: usize = 64 << 10;
+
+const VALUE_TYPE: &str = "application/octet-stream";
+const LINES_TYPE: &str = "application/x-ndjson";
+/// Lets scripts from the origins that `--cors` allows read the `ETag`.
+const FOR_PAGES: (&str, &str) = ("Access-Control-Expose-Headers", "ETag");
+
+/// Prevents scripts from running if a browser renders a value despite its content type.
+const SANDBOX: (&str, &str) = ("Content-Security-Policy", "sandbox");
+
+/// `curl -d` sends a POST by default.
+const POST_TEXT: &[u8] = b"POST stores nothing here: use PUT, with curl: curl -X PUT -d VALUE URL\n";
+const POST_HEAD: Head<'static> = Head {
+    status: status::METHOD_NOT_ALLOWED,
+    content_type: "text/plain; charset=utf-8",
+    headers: &[("Allow", "GET, HEAD, PUT, DELETE"), NO_SNIFF],
+};
+
+/// The condition of a put or delete.
+#[derive(Clone, Debug, PartialEq)]
+enum Condition {
+    Always,
+    Exists,
+    Absent,
+    Revision(Revision),
+    /// Any of these revisions. The list is empty if all tags were weak, which never match (RFC 9110 section 13.1.1).
+    OneOf(Vec<Revision>),
+}
+
+pub(in crate::api) async fn handle(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    let result = match exchange.method() {
+        "GET" | "HEAD" | "PUT" | "DELETE" if api.member.only_listens() => Err(Error::IsLearner.into()),
+        "GET" | "HEAD" => get(api, caller, path, exchange).await,
+        "PUT" => put(api, caller, path, exchange).await,
+        "DELETE" => delete(api, caller, path, exchange).await,
+        "POST" => return exchange.reply(POST_HEAD, POST_TEXT).await,
+        _ => return text::method_not_allowed(exchange, "GET, HEAD, PUT, DELETE").await,
+    };
+    text::conclude(api, result, exchange).await
+}
+
+fn key_of(path: &str) -> Result<Bytes, Refusal> {
+    decode_path(path).map(Bytes::from).map_err(|_| Refusal::ESCAPE)
+}
+
+fn range_of(key: Bytes, is_prefix: bool) -> KeyRange {
+    if is_prefix { KeyRange::prefix(&key) } else { KeyRange::single(key) }
+}
+
+async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let query = query::strict(exchange.query(), &["prefix", "watch", "rev"])?;
+    let is_prefix = query.switch("prefix")?;
+    let range = range_of(key_of(path)?, is_prefix);
+    api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
+    if query.switch("watch")? {
+        let start = query.first("rev").map(str::parse).transpose().map_err(|_| Refusal::REVISION)?;
+        return events::watch(api, range, start.map(Revision), exchange).await;
+    }
+    if query.first("rev").is_some() {
+        return Err(Refusal::parameter("rev", &["prefix", "watch (and rev with it)"]).into());
+    }
+    if is_prefix { list(api, range, exchange).await } else { value(api, range, exchange).await }
+}
+
+async fn value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let request = RangeRequest { range, ..RangeRequest::default() };
+    solder_core::store::check_range(&request)?;
+    let mut reader = api.member.range(request, false).await?;
+    let slice = reader.next().await?;
+    exchange.keep(reader.take_share());
+    let Some(row) = slice.rows.iter().next() else {
+        return Ok(exchange.reply(text_head(status::NOT_FOUND), b"key not found\n").await?);
+    };
+    let tag = etag(row.rev.main);
+    let unchanged = exchange.header("if-none-match").is_some_and(|tags| names(tags, &tag));
+    let headers = &[("ETag", &*tag), FOR_PAGES, NO_SNIFF, SANDBOX];
+    if unchanged {
+        exchange.reply(Head { status: status::NOT_MODIFIED, content_type: "", headers }, b"").await?
+    } else {
+        exchange.reply(Head { status: status::OK, content_type: VALUE_TYPE, headers }, row.value).await?
+    }
+    Ok(())
+}
+
+/// Streams one line for each key. If it cannot finish, the connection is closed.
+async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let request = RangeRequest { range, ..RangeRequest::default() };
+    let mut reader = api.member.range(request, false).await?;
+    let head = Head { status: status::OK, content_type: LINES_TYPE, headers: &[NO_SNIFF, SANDBOX] };
+    let mut out = Vec::new();
+    loop {
+        exchange.keep(None);
+        let slice = match reader.next().await {
+            Ok(slice) => slice,
+            Err(_) if exchange.is_answered() => return Err(Fault::Closed),
+            Err(error) => return Err(error.into()),
+        };
+        exchange.keep(reader.take_share());
+        for row in slice.rows.iter() {
+            if row.value.len() < LARGE_BYTES {
+                line::write(&row, &mut out);
+            } else {
+                for piece in line::pieces(&row) {
+                    out.extend_from_slice(&piece);
+                    drop(piece);
+                    spill(exchange, head, &mut out).await?;
+                }
+            }
+            out.push(b'\n');
+        }
+        drop(slice.rows);
+        spill(exchange, head, &mut out).await?;
+        match (slice.end.is_some(), exchange.is_answered()) {
+            (false, _) => {}
+            (true, false) => return Ok(exchange.reply(head, &out).await?),
+            (true, true) => {
+                exchange.chunk(&out).await?;
+                return Ok(exchange.finish().await?);
+            }
+        }
+    }
+}
+
+/// Sends the buffer if it holds at least one slice.
+async fn spill(exchange: &mut Exchange<'_>, head: Head<'_>, out: &mut Vec<u8>) -> Result<(), Closed> {
+    if out.len() < SLICE_BYTES {
+        return Ok(());
+    }
+    exchange.ensure_started(head).await?;
+    exchange.chunk(out).await?;
+    out.clear();
+    exchange.room().wait().await;
+    Ok(())
+}
+
+async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let query = query::strict(exchange.query(), &["ttl"])?;
+    let key = key_of(path)?;
+    api.authorize(caller, Needs::of_put(&key)).await?;
+    let ttl = query.first("ttl").map(ttl_s).transpose()?;
+    let condition = condition(exchange)?;
+    let value = exchange.body(api.options.request_bytes_max).await?;
+    api.check_value(caller, &key, &value).await?;
+    #[cfg(feature = "gpio")]
+    if condition == Condition::Always
+        && ttl.is_none()
+        && let Some(output) = output_here(api, &key)
+    {
+        return command(api, caller, output, &value, exchange).await;
+    }
+    let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
+    solder_core::store::check(&Command::Put(put.clone()))?;
+    let lease = match ttl {
+        Some(ttl_s) => api.member.lease_grant(LeaseId::NONE, ttl_s).await.map_err(Refusal::of_write)?.0,
+        None => LeaseId::NONE,
+    };
+    let range = KeyRange::single(put.key.clone());
+    let put = PutRequest { lease, ..put };
+    let client = named_client(api, caller, &put);
+    let result = propose(api, &condition, range, client.into_iter().chain([TxnOp::Put(put)]).collect()).await;
+    if !matches!(result, Ok(Some(_))) && !lease.is_none() {
+        // No key uses the lease. If it cannot be revoked now, it expires.
+        let _ = api.member.lease_revoke(lease).await;
+    }
+    match result? {
+        Some(TxnPart::Put(put)) => {
+            let tag = etag(put.revision);
+            let head = Head { status: status::OK, content_type: "", headers: &[("ETag", &tag), FOR_PAGES] };
+            Ok(exchange.reply(head, b"").await?)
+        }
+        Some(part) => panic!("a put led to {part:?}"),
+        None => precondition_failed(exchange).await,
+    }
+}
+
+/// Returns the local output that `key` commands, if this board is cut off from the cluster and cannot write the key.
+#[cfg(feature = "gpio")]
+fn output_here<'a>(api: &'a Api, key: &[u8]) -> Option<(&'a solder_edge::devices::Handle, String)> {
+    use solder_control::device::{DeviceName, Part};
+    let (device, part) = DeviceName::of_key(key)?;
+    let own = api.devices.as_ref()?.own()?;
+    let is_here = !api.member.is_current() && device.board == api.member.name();
+    (is_here && part == Part::Set).then_some((own, device.name))
+}
+
+/// Executes a command for a local output. A board does this even without a quorum.
+#[cfg(feature = "gpio")]
+async fn command(
+    api: &Api,
+    caller: &Caller,
+    (own, name): (&solder_edge::devices::Handle, String),
+    value: &[u8],
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Fault> {
+    let action = solder_control::device::Action::parse(&String::from_utf8_lossy(value)).map_err(wrong)?;
+    let by = crate::api::rest::devices::client(api, caller, exchange, "a client");
+    let done = own.order(&name, solder_edge::devices::Order::Act(action), &by).await;
+    done.map_err(|failure| {
+        super::devices::refusal(&solder_control::device::DeviceName::new(&api.member.name(), &name), failure)
+    })?;
+    let text = b"Applied locally. It will sync when the cluster is back\n";
+    Ok(exchange.reply(text_head(status::ACCEPTED), text).await?)
+}
+
+async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let query = query::strict(exchange.query(), &["prefix"])?;
+    let is_prefix = query.switch("prefix")?;
+    let range = range_of(key_of(path)?, is_prefix);
+    api.authorize(caller, Needs::of(Need::Delete(range.clone()))).await?;
+    let condition = condition(exchange)?;
+    let op = TxnOp::DeleteRange(DeleteRangeRequest { range: range.clone(), prev_kv: false });
+    let deleted = match propose(api, &condition, range, vec![op]).await? {
+        Some(TxnPart::Delete(delete)) => delete.deleted,
+        Some(part) => panic!("a delete led to {part:?}"),
+        None => return precondition_failed(exchange).await,
+    };
+    if is_prefix {
+        exchange.reply(text::json_head(&[]), format!("{{\"deleted\":{deleted}}}\n").as_bytes()).await?;
+    } else if deleted == 0 {
+        exchange.reply(text_head(status::NOT_FOUND), b"key not found\n").await?;
+    } else {
+        exchange.reply(Head { status: status::OK, content_type: "", headers: &[] }, b"").await?;
+    }
+    Ok(())
+}
+
+/// Runs the operations if the condition holds, and returns the outcome of the last one. Otherwise returns `None`.
+async fn propose(
+    api: &Api,
+    condition: &Condition,
+    range: KeyRange,
+    success: Vec<TxnOp>,
+) -> Result<Option<TxnPart>, Refusal> {
+    let Condition::OneOf(revisions) = condition else {
+        return propose_once(api, condition, range, success).await;
+    };
+    // A comparison takes only one revision, so use the key's current revision if it is in the list. If the key changes
+    // in between, retry, because the new revision may also be in the list.
+    let mut tried = None;
+    loop {
+        let own = modified(api, &range).await?.filter(|own| revisions.contains(own) && tried != Some(*own));
+        let Some(own) = own else { return Ok(None) };
+        let condition = Condition::Revision(own);
+        if let Some(part) = propose_once(api, &condition, range.clone(), success.clone()).await? {
+            return Ok(Some(part));
+        }
+        tried = Some(own);
+    }
+}
+
+/// The revision of a key's last change.
+async fn modified(api: &Api, range: &KeyRange) -> Result<Option<Revision>, Refusal> {
+    let request = RangeRequest { range: range.clone(), keys_only: true, ..RangeRequest::default() };
+    solder_core::store::check_range(&request)?;
+    let slice = api.member.range(request, false).await?.next().await?;
+    Ok(slice.rows.iter().next().map(|row| row.rev.main))
+}
+
+async fn propose_once(
+    api: &Api,
+    condition: &Condition,
+    range: KeyRange,
+    success: Vec<TxnOp>,
+) -> Result<Option<TxnPart>, Refusal> {
+    let txn = TxnRequest { compare: condition.compares(range), success, failure: Vec::new() };
+    Ok(api.propose_txn(txn).await?.parts.pop())
+}
+
+impl Condition {
+    fn compares(&self, range: KeyRange) -> Vec<Compare> {
+        let (result, value) = match *self {
+            Condition::Always => return Vec::new(),
+            Condition::OneOf(_) => unreachable!("each revision is compared by itself"),
+            Condition::Exists => (CompareResult::Greater, CompareValue::Version(0)),
+            Condition::Absent => (CompareResult::Equal, CompareValue::Version(0)),
+            Condition::Revision(revision) => (CompareResult::Equal, CompareValue::Mod(revision)),
+        };
+        vec![Compare { range, result, value }]
+    }
+}
+
+fn condition(exchange: &Exchange<'_>) -> Result<Condition, Refusal> {
+    condition_of(exchange.header("if-match"), exchange.header("if-none-match"))
+}
+
+fn condition_of(if_match: Option<&[u8]>, if_none_match: Option<&[u8]>) -> Result<Condition, Refusal> {
+    match (if_match, if_none_match) {
+        (None, None) => Ok(Condition::Always),
+        (None, Some(b"*")) => Ok(Condition::Absent),
+        (Some(b"*"), None) => Ok(Condition::Exists),
+        (Some(tags), None) => {
+            let tags = tags.split(|&byte| byte == b',').map(<[u8]>::trim_ascii).filter(|tag| !tag.is_empty());
+            let strong: Result<Vec<Option<Revision>>, Refusal> = tags.map(revision_of).collect();
+            let strong: Vec<Revision> = strong?.into_iter().flatten().collect();
+            Ok(match strong[..] {
+                [revision] => Condition::Revision(revision),
+                _ => Condition::OneOf(strong),
+            })
+        }
+        _ => Err(Refusal::ETAG),
+    }
+}
+
+/// Parses an entity tag as a revision. Returns `None` for a weak tag.
+fn revision_of(tag: &[u8]) -> Result<Option<Revision>, Refusal> {
+    let (is_weak, tag) = tag.strip_prefix(b"W/").map_or((false, tag), |tag| (true, tag));
+    let digits = tag.strip_prefix(b"\"").and_then(|tag| tag.strip_suffix(b"\""));
+    let revision = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+    let revision = revision.filter(|&revision| revision >= 0).ok_or(Refusal::ETAG)?;
+    Ok((!is_weak).then_some(Revision(revision)))
+}
+
+async fn precondition_failed(exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+    let text = b"the key does not meet the condition of If-Match or If-None-Match\n";
+    Ok(exchange.reply(text_head(status::PRECONDITION_FAILED), text).await?)
+}
+
+fn etag(revision: Revision) -> String {
+    format!("\"{revision}\"")
+}
+
+/// Is `tag` in a list such as `"7", W/"8"`?
+fn names(tags: &[u8], tag: &str) -> bool {
+    let mut tags = tags.split(|&byte| byte == b',').map(<[u8]>::trim_ascii);
+    tags.any(|one| one == b"*" || one.strip_prefix(b"W/").unwrap_or(one) == tag.as_bytes())
+}
+
+/// A number without a unit is in seconds.
+fn ttl_s(text: &str) -> Result<i64, Refusal> {
+    let refused = |error| wrong(format!("ttl: {error}"));
+    match input::duration(text, input::SECOND).map(input::whole_seconds).map_err(refused)? {
+        0 => Err(refused("a TTL must be longer than zero: write for example 10s, 5min or 1 day".into())),
+        seconds if seconds > limits::LEASE_TTL_MAX_S => Err(Error::LeaseTtlTooLarge.into()),
+        seconds => Ok(seconds),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::forms::Code;
+
+    #[test]
+    fn times() {
+        let good = [("10s", 10), ("7", 7), ("5m", 300), ("10 min", 600), ("1d", 86_400), ("1500ms", 2)];
+        for (text, seconds) in good {
+            assert_eq!(ttl_s(text), Ok(seconds), "{text}");
+        }
+        for bad in ["", "s", "10x", "-1s", "0", "1,5s", "99999999999999999999s"] {
+            let refusal = ttl_s(bad).expect_err(bad);
+            assert!(
+                refusal.code == Code::InvalidArgument && refusal.message.contains("write for example"),
+                "{refusal:?}"
+            );
+        }
+        assert_eq!(ttl_s("9000000001"), Err(Error::LeaseTtlTooLarge.into()));
+    }
+
+    #[test]
+    fn conditions() {
+        assert_eq!(condition_of(None, None), Ok(Condition::Always));
+        assert_eq!(condition_of(Some(b"*"), None), Ok(Condition::Exists));
+        assert_eq!(condition_of(None, Some(b"*")), Ok(Condition::Absent));
+        assert_eq!(condition_of(Some(b"\"7\""), None), Ok(Condition::Revision(Revision(7))));
+        let largest = Condition::Revision(Revision(i64::MAX));
+        assert_eq!(condition_of(Some(etag(Revision(i64::MAX)).as_bytes()), None), Ok(largest));
+        let too_large = &b"\"9223372036854775808\""[..];
+        let several = Condition::OneOf(vec![Revision(7), Revision(9)]);
+        assert_eq!(condition_of(Some(b"\"7\", W/\"8\",\"9\""), None), Ok(several));
+        assert_eq!(condition_of(Some(b"W/\"7\""), None), Ok(Condition::OneOf(Vec::new())));
+        for bad in [too_large, b"7", b"\"x\"", b"W/7", b"\"7\", 8", b"\"7\" \"8\"", b"\"-1\"", b"\xff"] {
+            assert_eq!(condition_of(Some(bad), None), Err(Refusal::ETAG), "{bad:?}");
+        }
+        assert_eq!(condition_of(None, Some(b"\"7\"")), Err(Refusal::ETAG));
+        assert_eq!(condition_of(Some(b"*"), Some(b"*")), Err(Refusal::ETAG));
+    }
+
+    #[test]
+    fn lists_of_tags() {
+        let tag = etag(Revision(7));
+        for tags in [&b"\"7\""[..], b"*", b"\"6\", \"7\"", b"W/\"7\""] {
+            assert!(names(tags, &tag), "{tags:?}");
+        }
+        for tags in [&b""[..], b"7", b"\"77\"", b"\"6\" \"7\""] {
+            assert!(!names(tags, &tag), "{tags:?}");
+        }
+    }
+}

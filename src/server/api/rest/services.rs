@@ -1,0 +1,201 @@
+//! `/services`: lists which services run on which boards, and registers services on this board.
+//!
+//! | request | effect |
+//! |---|---|
+//! | `GET /services`, `GET /services/web` | lists the instances that this board knows, even without a leader |
+//! | `PUT /services/web` with `port=8080&check=/health`, or the same as JSON | registers the service on this board |
+//! | `DELETE /services/web` | removes the service; with `?temporary`, only if it is a temporary service |
+//! | `PUT /services/web/pass`, `PUT /services/web/fail` with a reason | reports the service's health |
+
+use std::collections::BTreeMap;
+
+use solder_base::types::{Error, KeyRange};
+use solder_edge::services::{Denied, SERVICES, Wish, key, plain_name};
+use solder_node::auth::Need;
+
+use crate::{
+    api::{
+        Api,
+        forms::{
+            Fault, query, status,
+            text::{self, text_head},
+        },
+        rest::wrong,
+        rights::{Caller, Needs},
+    },
+    http::{Closed, Exchange, decode_query},
+};
+
+const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
+
+/// `path`: what follows `/services`.
+pub(in crate::api) async fn handle(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+    let result = match (exchange.method(), &parts[..]) {
+        _ if api.member.only_listens() => Err(Error::IsLearner.into()),
+        ("GET" | "HEAD", []) => list(api, caller, None, exchange).await,
+        ("GET" | "HEAD", [name]) => list(api, caller, Some(name), exchange).await,
+        ("PUT" | "POST" | "DELETE", [name]) => change(api, caller, name, "", exchange).await,
+        ("PUT" | "POST", [name, health @ ("pass" | "fail")]) => {
+            change(api, caller, name, health, exchange).await
+        }
+        (_, [] | [_] | [_, "pass" | "fail"]) => return text::method_not_allowed(exchange, ALLOW).await,
+        _ => return text::not_found(exchange).await,
+    };
+    text::conclude(api, result, exchange).await
+}
+
+async fn list(
+    api: &Api,
+    caller: &Caller,
+    name: Option<&str>,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Fault> {
+    let name = name.map(plain_name).transpose().map_err(wrong)?;
+    let below = name.as_ref().map_or(SERVICES.to_owned(), |name| format!("{SERVICES}{name}/"));
+    api.authorize(caller, Needs::of(Need::Read(KeyRange::prefix(below.as_bytes())))).await?;
+    let services = api.catalogue.list(below.as_bytes()).await?;
+    let text = match &name {
+        None => serde_json::to_vec(&services),
+        Some(name) => match services.get(&**name) {
+            Some(instances) => serde_json::to_vec(instances),
+            None => {
+                let text = format!("no board serves {name}\n");
+                return Ok(exchange.reply(text_head(status::NOT_FOUND), text.as_bytes()).await?);
+            }
+        },
+    };
+    let mut text = text.expect("names and instances");
+    text.push(b'\n');
+    Ok(exchange.reply(text::json_head(&[text::NO_SNIFF]), &text).await?)
+}
+
+/// Adds or removes a service, or reports its health if `health` is `pass` or `fail`.
+async fn change(
+    api: &Api,
+    caller: &Caller,
+    name: &str,
+    health: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Fault> {
+    let name = plain_name(name).map_err(wrong)?;
+    let board = api.member.name();
+    api.authorize(caller, Needs::of(Need::Write(KeyRange::single(key(&name, &board))))).await?;
+    let body = exchange.body(api.options.request_bytes_max).await?;
+    let text = String::from_utf8(body).map_err(|_| wrong("the body is no text"))?;
+    let query = exchange.query();
+    let (wish, done) = match health {
+        "" if exchange.method() == "DELETE" => {
+            let is_temporary = query::strict(query, &["temporary"])?.switch("temporary")?;
+            (if is_temporary { Wish::End } else { Wish::Remove }, "is no longer served here")
+        }
+        "" => (Wish::Add(described(query, &text).map_err(wrong)?), "is served here"),
+        health => {
+            query::strict(query, &[])?;
+            if health == "pass" {
+                (Wish::Pass, "is well")
+            } else {
+                (Wish::Fail(text.trim().to_owned()), "fails")
+            }
+        }
+    };
+    let services = api.services.as_ref().ok_or_else(|| wrong("this board serves nothing"))?;
+    let (status, text) = match services.ask(&name, wish).await {
+        Ok(()) => (status::OK, format!("{name} {done}, at {board}\n")),
+        Err(Denied::Missing(what)) => (status::NOT_FOUND, format!("{what}\n")),
+        Err(Denied::Wrong(what)) => return Err(wrong(what).into()),
+    };
+    Ok(exchange.reply(text_head(status), text.as_bytes()).await?)
+}
+
+/// The parameters that may be repeated, as in `curl -d tags=a -d tags=b`.
+const LISTS: [&str; 2] = ["tags", "meta"];
+
+/// Merges the query and the body of a request, which may both describe the service.
+fn described(query: Option<&str>, body: &str) -> Result<BTreeMap<String, String>, String> {
+    let mut all: BTreeMap<String, String> = BTreeMap::new();
+    for (key, value) in form(query.unwrap_or_default())?.into_iter().chain(pairs(body.trim())?) {
+        match all.get_mut(&key) {
+            None => drop(all.insert(key, value)),
+            Some(items) if LISTS.contains(&&*key) => *items += &format!(",{value}"),
+            Some(_) => return Err(format!("{key} is given twice")),
+        }
+    }
+    Ok(all)
+}
+
+/// `port=8080&check=/health`
+fn form(text: &str) -> Result<Vec<(String, String)>, String> {
+    let pairs = decode_query(text).map_err(|_| "the description has an invalid %-escape".to_owned())?;
+    Ok(pairs.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect())
+}
+
+/// `port=8080&check=/health`, or `{"port": 8080, "tags": ["v2"]}`.
+fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
+    use serde_json::Value;
+    if !text.starts_with('{') {
+        return if text.is_empty() || text.contains('=') {
+            form(text)
+        } else {
+            Err(format!("{text:?} describes no service: write for example port=8080&check=/health"))
+        };
+    }
+    let plain = |value: &Value| match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        Value::Bool(on) => Some(on.to_string()),
+        _ => None,
+    };
+    let pair = |(key, value): (&String, &Value)| {
+        let text = match value {
+            Value::Array(items) => {
+                items.iter().map(plain).collect::<Option<Vec<_>>>().map(|items| items.join(","))
+            }
+            Value::Object(pairs) => {
+                let pairs = pairs.iter().map(|(key, value)| Some(format!("{key}={}", plain(value)?)));
+                pairs.collect::<Option<Vec<_>>>().map(|pairs| pairs.join(","))
+            }
+            value => plain(value),
+        };
+        let text = text.ok_or_else(|| format!("{key}: {value} is no value here"))?;
+        Ok((key.to_ascii_lowercase(), text))
+    };
+    let object: serde_json::Map<String, Value> =
+        serde_json::from_str(text).map_err(|error| format!("the body is no JSON object: {error}"))?;
+    object.iter().map(pair).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn descriptions() {
+        let told = |text: &str| match described(None, text) {
+            Ok(pairs) => {
+                pairs.into_iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
+            }
+            Err(error) => error,
+        };
+        assert_eq!(told("port=8080&check=%2Fhealth\n"), "check=/health port=8080");
+        assert_eq!(told(""), "");
+        let json = r#"{"Port": 8080, "udp": true, "tags": ["a", "b"], "meta": {"path": "/x"}}"#;
+        assert_eq!(told(json), "meta=path=/x port=8080 tags=a,b udp=true");
+        assert_eq!(told(r#"{"port": null}"#), "port: null is no value here");
+        assert!(told("{port: 1}").starts_with("the body is no JSON object"));
+        assert!(told("a=%zz").contains("%-escape"));
+        assert_eq!(told("tags=a&meta=x=1&Tags=b&meta=y=2"), "meta=x=1,y=2 tags=a,b");
+        assert_eq!(told("port=80&port=81"), "port is given twice");
+        assert!(
+            told("port: 80").starts_with("\"port: 80\" describes no service: write for example port=8080")
+        );
+        let both = described(Some("port=80&tags=a"), r#"{"tags": ["b"]}"#).expect("right");
+        assert_eq!((&*both["port"], &*both["tags"]), ("80", "a,b"));
+        assert!(described(Some("port=80"), "port=81").is_err());
+    }
+}

@@ -1,0 +1,81 @@
+//! Changes one setting in the text of a config file. Everything else is preserved, including comments.
+
+use solder_base::input;
+
+use super::file::{self, Entry};
+
+/// Returns the file's text with `key = "value"` set. It replaces the line that sets the key. If there is none, the
+/// setting goes below a commented-out example of the key, or else at the end of the top-level settings. An error names
+/// the line number.
+pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, String> {
+    let is_key = |entry: &&Entry| entry.table.is_none() && entry.key.eq_ignore_ascii_case(key);
+    let entries = file::entries(file)?;
+    let text = input::text(file)?;
+    let mut lines: Vec<&str> = text.lines().collect();
+    let setting = format!("{key} = {}", toml::Value::from(value));
+    let place = entries.iter().find(is_key).map(|entry| entry.line - 1);
+    match place {
+        Some(place) => lines[place] = &setting,
+        None => {
+            // Everything after the first table header belongs to a table, so insert before it.
+            let end = lines.iter().position(|line| line.trim_start().starts_with('[')).unwrap_or(lines.len());
+            let shown = lines[..end].iter().rposition(|line| shows(line, key));
+            lines.insert(shown.map_or(end, |shown| shown + 1), &setting);
+        }
+    }
+    let changed = lines.join("\n") + "\n";
+    // Only the first line of a multi-line value was replaced. Parse the result to check that nothing else changed.
+    let others = |entries: Vec<Entry>| -> Vec<_> {
+        let others = entries.into_iter().filter(|entry| !is_key(&entry));
+        others.map(|entry| (entry.table, entry.key, entry.text)).collect()
+    };
+    let is_right = file::entries(changed.as_bytes()).is_ok_and(|new| {
+        new.iter().find(is_key).is_some_and(|entry| entry.text == value) && others(new) == others(entries)
+    });
+    if is_right {
+        return Ok(changed);
+    }
+    let line = place.map_or(lines.len(), |place| place + 1);
+    Err(format!(
+        "line {line}: `{key}` cannot be changed here without changing other settings: write it as one line"
+    ))
+}
+
+/// Returns true if `line` is a commented-out example of `key`, such as `#discovery = ..`.
+fn shows(line: &str, key: &str) -> bool {
+    let setting = line.trim_start().strip_prefix('#').map(str::trim_start);
+    setting.and_then(|line| line.strip_prefix(key)).is_some_and(|rest| rest.trim_start().starts_with('='))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_line_changes() {
+        for (file, expected) in [
+            ("", "discovery = \"u\"\n"),
+            ("name = 'x'", "name = 'x'\ndiscovery = \"u\"\n"),
+            ("a = 1 # one\ndiscovery = 'old'\n\n# end\n", "a = 1 # one\ndiscovery = \"u\"\n\n# end\n"),
+            ("DISCOVERY = old\r\nname = x\r\n", "discovery = \"u\"\nname = x\n"),
+            (
+                "# discovery: how\n#discovery = \"..\"\n\na = 1\n",
+                "# discovery: how\n#discovery = \"..\"\ndiscovery = \"u\"\n\na = 1\n",
+            ),
+            ("a = 1\n[devices.lamp]\nline = 'x'\n", "a = 1\ndiscovery = \"u\"\n[devices.lamp]\nline = 'x'\n"),
+            ("#discovery-public = true\n", "#discovery-public = true\ndiscovery = \"u\"\n"),
+        ] {
+            assert_eq!(with_setting(file.as_bytes(), "discovery", "u").as_deref(), Ok(expected), "{file:?}");
+        }
+    }
+
+    #[test]
+    fn a_file_that_would_mean_something_else_is_refused() {
+        let error =
+            with_setting(b"a = 1\ndiscovery = '''\nold'''\n", "discovery", "u").expect_err("two lines");
+        assert!(error.starts_with("line 2: `discovery` cannot be changed here"), "{error}");
+        assert!(
+            with_setting(b"a = 1\na = 2", "discovery", "u").is_err_and(|error| error.starts_with("line 2: "))
+        );
+    }
+}

@@ -1,0 +1,343 @@
+//! Parses a config file. It is TOML, with one key per setting and one table per device or service.
+//!
+//! ```toml
+//! # A board by the door.
+//! name = "door"
+//! listen-client-urls = ["http://127.0.0.1:2379", "http://10.0.0.7:2379"]
+//! quota-backend-bytes = 268435456
+//!
+//! [devices.lamp]
+//! line = "GPIO17"
+//! direction = "output"
+//! ```
+//!
+//! The parser is lenient about missing or typographic quotation marks, so `name = door` works too.
+
+use std::{borrow::Cow, collections::BTreeMap, fmt, path::Path};
+
+use solder_base::input;
+use toml::{
+    Spanned,
+    de::{DeString, DeTable, DeValue},
+};
+
+use super::{keys::Key, nearest::suggestion, yaml};
+
+/// A table with a name: `[devices.lamp]`, `[service.web]`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Table {
+    pub(super) kind: Kind,
+    pub(super) name: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display(rename_all = "lowercase")]
+pub(super) enum Kind {
+    Device,
+    Service,
+}
+
+impl Kind {
+    /// The prefix in the table header, such as `devices` in `[devices.lamp]`.
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Kind::Device => "devices",
+            Kind::Service => "service",
+        }
+    }
+
+    fn of(key: &str) -> Option<Kind> {
+        match key.to_ascii_lowercase().as_str() {
+            "device" | "devices" => Some(Kind::Device),
+            "service" | "services" => Some(Kind::Service),
+            _ => None,
+        }
+    }
+}
+
+/// One setting from a file. Its value is converted to the text that the equivalent flag would take.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    /// The table that contains the setting. `None` for a top-level setting.
+    pub(super) table: Option<Table>,
+    /// Empty in the placeholder entry of a table without settings.
+    pub(super) key: String,
+    pub(super) text: String,
+    pub(super) line: usize,
+}
+
+/// All entries of one device or service table.
+pub(super) struct Section<'a> {
+    pub(super) path: &'a Path,
+    pub(super) kind: Kind,
+    pub(super) name: &'a str,
+    pub(super) entries: Vec<&'a Entry>,
+}
+
+impl Section<'_> {
+    pub(super) fn entry(&self, key: &str) -> Option<&Entry> {
+        self.entries.iter().copied().find(|entry| entry.key.eq_ignore_ascii_case(key))
+    }
+
+    /// Formats an error about the table as a whole.
+    pub(super) fn wrong(&self, what: impl fmt::Display) -> String {
+        self.wrong_at(None, what)
+    }
+
+    /// Formats an error with the line number of `entry`, or of the table's first entry if it is `None`.
+    pub(super) fn wrong_at(&self, entry: Option<&Entry>, what: impl fmt::Display) -> String {
+        let line = entry.or(self.entries.first().copied()).map_or(0, |entry| entry.line);
+        format!("{}: line {line}: {} {}: {what}", self.path.display(), self.kind, self.name)
+    }
+}
+
+/// Returns the hint to append to an "unknown key" error: a similar key, or advice to move a top-level setting out of
+/// the table. Empty if neither applies.
+pub(super) fn hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> String {
+    match (suggestion(key, known), Key::find(key)) {
+        (hint, Some(key)) if hint.is_empty() => format!(
+            ": it is a setting of the board, and what stands below a [..] belongs to that: move the line above the first [..] ({})",
+            key.name
+        ),
+        (hint, _) => hint,
+    }
+}
+
+/// Parses a file into entries, in file order. An error starts with the line number.
+pub(super) fn entries(file: &[u8]) -> Result<Vec<Entry>, String> {
+    let file = input::text(file)?;
+    let entries = read(&file).or_else(|_| {
+        let lines = yaml::plain(&file);
+        read(&lines.iter().map(|line| quoted(line)).collect::<Vec<_>>().join("\n"))
+    })?;
+    // TOML refuses a key that is given twice, but not in different letter cases.
+    let mut lines = BTreeMap::new();
+    for Entry { table, key, line, .. } in &entries {
+        if let Some(first) = lines.insert((table, key.to_ascii_lowercase()), line) {
+            return Err(format!("line {line}: `{key}` is set in line {first} already"));
+        }
+    }
+    Ok(entries)
+}
+
+/// Converts `key = text`, `key: text` and `key = "text";` to valid TOML. Drops Markdown fences around pasted text.
+fn quoted(line: &str) -> Cow<'_, str> {
+    if line.starts_with("```") {
+        return Cow::Borrowed("");
+    }
+    let line = input::straight_quotes(line);
+    let text = line.trim_start();
+    if let Some(header) = table_header(text) {
+        return Cow::Owned(header);
+    }
+    let is_of_name = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
+    let (name, rest) = text.split_at(text.find(|char| !is_of_name(char)).unwrap_or(text.len()));
+    let value = rest.trim_start().strip_prefix('=').or_else(|| rest.strip_prefix(": "));
+    let value = without_comment(value.unwrap_or_default());
+    if value.is_empty() || DeTable::parse(&line).is_ok() {
+        return line;
+    }
+    let is_toml = value.starts_with(['"', '\'', '[', '{']);
+    let value = if is_toml { value.to_owned() } else { toml::Value::from(value).to_string() };
+    let plain = format!("{name} = {value}");
+    if DeTable::parse(&plain).is_ok() { Cow::Owned(plain) } else { line }
+}
+
+/// Rewrites `[devices.küche]` as `[devices."küche"]`, because TOML allows few characters in unquoted keys.
+fn table_header(text: &str) -> Option<String> {
+    let (word, rest) = text.strip_prefix('[')?.split_once('.')?;
+    let (name, _) = rest.split_once(']')?;
+    let is_plain = !name.contains(['"', '\'', '[', '.']) && !name.trim().is_empty();
+    let is_meant = is_plain && Kind::of(word.trim()).is_some() && DeTable::parse(text).is_err();
+    is_meant.then(|| format!("[{}.{}]", word.trim(), toml::Value::from(name.trim())))
+}
+
+/// Removes a trailing comment and a trailing `;` or `,`. A comment starts with `#`, `;` or `//` after whitespace, so
+/// the `#` in a URL is kept.
+fn without_comment(value: &str) -> &str {
+    let is_comment = |place: &usize| {
+        let (before, rest) = value.split_at(*place);
+        before.chars().next_back().is_none_or(char::is_whitespace)
+            && ["#", ";", "//"].iter().any(|mark| rest.starts_with(mark))
+    };
+    let end = value.char_indices().map(|(place, _)| place).find(is_comment).unwrap_or(value.len());
+    value[..end].trim().trim_end_matches([',', ';'])
+}
+
+fn read(file: &str) -> Result<Vec<Entry>, String> {
+    let line = |place: usize| 1 + file[..place.min(file.len())].bytes().filter(|byte| *byte == b'\n').count();
+    let table = DeTable::parse(file).map_err(|error| {
+        let place = error.span().map_or(0, |span| span.start);
+        let what = match error.message() {
+            "duplicate key" => "this key is set above already".to_owned(),
+            message => {
+                let is_table =
+                    file.lines().nth(line(place) - 1).is_some_and(|line| line.trim().starts_with('['));
+                let example = if is_table { "[service.web]" } else { "name = \"kitchen\"" };
+                format!("{}: write for example {example}", message.replace('\n', ", "))
+            }
+        };
+        format!("line {}: {what}", line(place))
+    })?;
+    let mut entries = Vec::new();
+    for (key, value) in table.get_ref() {
+        match (value.get_ref(), Kind::of(key.get_ref())) {
+            (DeValue::Table(tables), Some(kind)) => {
+                for (name, value) in tables {
+                    let DeValue::Table(table) = value.get_ref() else {
+                        let (line, name, word) = (line(name.span().start), name.get_ref(), kind.word());
+                        return Err(format!(
+                            "line {line}: {name} stands alone: write [{word}.{name}], and its settings below"
+                        ));
+                    };
+                    let of = || Some(Table { kind, name: name.get_ref().to_string() });
+                    if table.is_empty() {
+                        let (line, nothing) = (line(name.span().start), String::new());
+                        entries.push(Entry { table: of(), key: nothing.clone(), text: nothing, line });
+                    }
+                    for entry in table {
+                        entries.push(entry_of(of(), entry, &line)?);
+                    }
+                }
+            }
+            _ => entries.push(entry_of(None, (key, value), &line)?),
+        }
+    }
+    entries.sort_by_key(|entry| entry.line);
+    Ok(entries)
+}
+
+fn entry_of(
+    table: Option<Table>,
+    (key, value): (&Spanned<DeString<'_>>, &Spanned<DeValue<'_>>),
+    line: &impl Fn(usize) -> usize,
+) -> Result<Entry, String> {
+    let line = line(key.span().start);
+    let text = match (value.get_ref(), &table) {
+        (DeValue::Table(pairs), Some(Table { kind: Kind::Service, .. })) => pairs_text(pairs),
+        (value, _) => text(value),
+    };
+    let text = text.map_err(|error| format!("line {line}: {}: {error}", key.get_ref()))?;
+    Ok(Entry { table, key: key.get_ref().to_string(), text, line })
+}
+
+fn text(value: &DeValue<'_>) -> Result<String, String> {
+    match value {
+        DeValue::String(text) => Ok(text.to_string()),
+        DeValue::Boolean(on) => Ok(on.to_string()),
+        DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
+            .map(|number| number.to_string())
+            .map_err(|_| format!("{number} is too large")),
+        DeValue::Float(number) => Ok(number.as_str().to_owned()),
+        DeValue::Array(items) => {
+            let items: Result<Vec<String>, String> =
+                items.iter().map(|item| item_text(item.get_ref())).collect();
+            Ok(items?.join(","))
+        }
+        DeValue::Table(_) => {
+            Err("settings are in no table: leave out the line or the braces that begin it".into())
+        }
+        other => Err(format!("a {} is no value here", other.type_str())),
+    }
+}
+
+/// Converts `{path = "/shop", version = 2}` to `path=/shop,version=2`.
+fn pairs_text(pairs: &DeTable<'_>) -> Result<String, String> {
+    let pair = |(key, value): (&Spanned<DeString<'_>>, &Spanned<DeValue<'_>>)| {
+        let text = text(value.get_ref())?;
+        if text.contains(',') {
+            return Err(format!("{} has a comma in its value", key.get_ref()));
+        }
+        Ok(format!("{}={text}", key.get_ref()))
+    };
+    Ok(pairs.iter().map(pair).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+fn item_text(value: &DeValue<'_>) -> Result<String, String> {
+    match value {
+        DeValue::String(text) if !text.contains(',') => Ok(text.to_string()),
+        _ => Err("a list is of strings without commas".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told(file: &str) -> String {
+        match entries(file.as_bytes()) {
+            Ok(entries) => {
+                let lines = entries.iter().map(|entry| {
+                    let table =
+                        entry.table.as_ref().map(|table| format!("{}.", table.name)).unwrap_or_default();
+                    format!("{}:{table}{}={}", entry.line, entry.key, entry.text)
+                });
+                lines.collect::<Vec<_>>().join(" ")
+            }
+            Err(error) => error,
+        }
+    }
+
+    #[test]
+    fn lines_and_what_is_wrong_with_them() {
+        for (file, expected) in [
+            ("", ""),
+            ("# x\nb = true\na = 'x'\n", "2:b=true 3:a=x"),
+            ("a = 0x10\nb = 4_096\nc = -1", "1:a=16 2:b=4096 3:c=-1"),
+            ("a = ['x', \"y\"]", "1:a=x,y"),
+            ("a = []", "1:a="),
+            ("a = ['x,y']", "line 1: a: a list is of strings without commas"),
+            ("a = [1]", "line 1: a: a list is of strings without commas"),
+            ("\na = 1.5", "2:a=1.5"),
+            ("a = 10:30:00", "line 1: a: a datetime is no value here"),
+            ("a = 99999999999999999999", "line 1: a: 99999999999999999999 is too large"),
+            (
+                "[a]\nb = 1",
+                "line 1: a: settings are in no table: leave out the line or the braces that begin it",
+            ),
+            (
+                "a.b = 1",
+                "line 1: a: settings are in no table: leave out the line or the braces that begin it",
+            ),
+            ("a = x\n[devices.lamp]\nline = GPIO17\na = 1", "1:a=x 3:lamp.line=GPIO17 4:lamp.a=1"),
+            ("[Services.web]\nport = 80\n[device.web]\nport = 80", "2:web.port=80 4:web.port=80"),
+            (
+                "[devices]\nlamp = 1",
+                "line 2: lamp stands alone: write [devices.lamp], and its settings below",
+            ),
+            ("[devices.lamp]\na = 1\nA = 2", "line 3: `A` is set in line 2 already"),
+            ("a = 1\n[service.web]\n[service.x]\nport = 1", "1:a=1 2:web.= 4:x.port=1"),
+            ("[service.x]\nmeta = {b = '/c', a = 2}", "2:x.meta=a=2,b=/c"),
+            ("[service.x]\nport = 1\n[service.x.meta]\na = 'b'", "2:x.port=1 3:x.meta=a=b"),
+            ("[service.x]\nmeta = {a = 'b,c'}", "line 2: meta: a has a comma in its value"),
+            (
+                "[devices.x]\na = {b = 1}",
+                "line 2: a: settings are in no table: leave out the line or the braces that begin it",
+            ),
+            (
+                "[service web]\nport = 1",
+                "line 1: unclosed table, expected `]`: write for example [service.web]",
+            ),
+            ("[devices.küche] # links\nline = 'x'", "2:küche.line=x"),
+            ("[devices.hot water]\nline = 'x'", "2:hot water.line=x"),
+            (
+                "name: 'x'\ndata-dir:\nclient-transport-security:\n  # A file.\n  cert-file: /a\npeer-transport-security:\n  cert-file: /b\ncors: [\n  x,\n  'y' ]\nwal-dir:",
+                "1:name=x 5:cert-file=/a 7:peer-cert-file=/b 8:cors=x,y",
+            ),
+            ("a = 1\na = 2", "line 2: this key is set above already"),
+            ("\n\na", "line 3: key with no value, expected `=`: write for example name = \"kitchen\""),
+            ("a = 1\nA = 2", "line 2: `A` is set in line 1 already"),
+            ("a = door # x\nb = http://h/x#y\n", "1:a=door 2:b=http://h/x#y"),
+            ("a = ~/x\nb = [“x”, 'y']\nc = “it's # ”", "1:a=~/x 2:b=x,y 3:c=it's # "),
+            ("```toml\na = 10min\n```", "2:a=10min"),
+            (
+                "a = x\nb = 'y",
+                "line 2: invalid literal string, expected `'`: write for example name = \"kitchen\"",
+            ),
+            ("a = /x\t# y\nb = x; // y\nc = 'x',\nd: x\n e = x ; y", "1:a=/x 2:b=x 3:c=x 4:d=x 5:e=x"),
+            ("a = x\nb = 'x ; y'\nc = [\n  “x”,\n  'y',\n]\n", "1:a=x 2:b=x ; y 3:c=x,y"),
+        ] {
+            assert_eq!(told(file), expected, "{file:?}");
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! HTTP/2, which carries gRPC: many concurrent requests on one connection, each on its own stream.
+//!
+//! ```text
+//!   socket --> authority repair --> h2 --a task for each stream--> Handler::handle_stream
+//! ```
+//!
+//! Memory is bounded by back-pressure. These rules keep one stream from blocking the others:
+//!
+//! - A large request waits for its share of memory. Data that it receives while waiting does not count against the
+//!   connection's flow-control window. While much data is held this way, each stream gets only a narrow window.
+//! - Streams take turns to hand small chunks to h2, which buffers whatever the socket does not accept.
+//! - A stream is reset only if its client has stalled while others wait for its memory.
+
+mod authority;
+mod socket;
+mod stream;
+
+use std::{
+    cell::{Cell, RefCell},
+    future::{pending, poll_fn},
+    net::IpAddr,
+    pin::pin,
+    rc::Rc,
+    task::{Poll, Waker},
+    time::Duration,
+};
+
+use async_io::Timer;
+use bytes::Bytes;
+use futures_lite::future::or;
+use h2::server::Builder;
+use smol::LocalExecutor;
+
+pub use self::stream::{Pace, Stream};
+use self::{socket::Socket, stream::Progress};
+use super::{
+    Handler, Limits,
+    connection::Connection,
+    link::{Link, Phase},
+    shared::Shared,
+};
+use solder_base::{
+    budget::{Budget, Share},
+    signal::within,
+};
+
+/// The streams that a client may have open on one connection. Clients queue further calls.
+const STREAMS_MAX: u32 = 1024;
+
+/// At most one connection in this many may use HTTP/2. Each takes about 20 KB, compared with 1 KB for HTTP/1.1.
+const SHARE_OF_CONNECTIONS: usize = 4;
+
+/// The memory cost of an idle stream. The server allows `STREAMS_PER_CONNECTION * connections_max` streams in total.
+const STREAM_BYTES: usize = 4 << 10;
+const STREAMS_PER_CONNECTION: usize = 16;
+
+/// Flow-control windows in bytes: per connection, per stream, and per stream while memory is short.
+const CONNECTION_WINDOW: u32 = 256 << 10;
+const STREAM_WINDOW: u32 = 64 << 10;
+const NARROW_WINDOW: u32 = 8 << 10;
+
+/// Windows become narrow once the waiting requests of all connections hold this much.
+const HELD_BYTES_WIDE: usize = 1 << 20;
+
+/// The bytes that h2 may buffer for one connection, and the payload of one frame.
+const QUEUED_BYTES_MAX: usize = 128 << 10;
+const FRAME_BYTES: usize = 16 << 10;
+
+/// The size limit for the headers of one request. Tracing metadata can take tens of kilobytes.
+const HEAD_BYTES_MAX: u32 = 64 << 10;
+
+/// The bytes that one connection reads before other tasks get a turn.
+const TURN_BYTES: usize = 64 << 10;
+
+/// What all HTTP/2 connections of a server share.
+pub(super) struct Totals {
+    connections: Rc<Budget>,
+    /// Open streams, with their headers.
+    streams: Rc<Budget>,
+    /// The bytes that requests have received while they wait for memory.
+    held: Cell<usize>,
+}
+
+impl Totals {
+    pub(super) fn new(limits: &Limits) -> Totals {
+        let streams = (limits.connections_max * STREAMS_PER_CONNECTION).max(2 * STREAMS_MAX as usize);
+        Totals {
+            connections: Budget::new((limits.connections_max / SHARE_OF_CONNECTIONS).max(1)),
+            streams: Budget::new(streams.saturating_mul(STREAM_BYTES)),
+            held: Cell::new(0),
+        }
+    }
+}
+
+/// What the streams of one connection share.
+struct Session {
+    shared: Rc<Shared>,
+    link: Rc<Link>,
+    from: IpAddr,
+    /// `None`: there are too many connections, so every call is rejected.
+    slot: Option<Share>,
+    /// This connection's part of `Totals::held`.
+    held: Cell<usize>,
+    task: Cell<Option<Waker>>,
+    /// What is left of `TURN_BYTES`.
+    readable: Cell<usize>,
+    queue: Rc<Budget>,
+    /// The shares of `queue` for the chunks that h2 has not written yet.
+    queued: RefCell<Vec<Share>>,
+    sending: Progress,
+    receiving: Progress,
+}
+
+impl Session {
+    fn set_held(&self, before: usize, now: usize) {
+        for held in [&self.held, &self.shared.http2.held] {
+            held.set(held.get() + now - before);
+        }
+        self.task.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Enlarges the connection's window by the data that waiting requests hold. Otherwise that data would block the
+    /// requests that they are waiting for.
+    fn adjust_windows(&self, h2: &mut h2::server::Connection<Socket, Bytes>, is_narrow: &mut bool) {
+        let (held, totals) = (self.held.get(), &self.shared.http2);
+        let wants_narrow = held > 0 && (*is_narrow || totals.held.get() > HELD_BYTES_WIDE);
+        let window = if wants_narrow { NARROW_WINDOW } else { STREAM_WINDOW };
+        // This fails until the client has acknowledged the previous settings.
+        if wants_narrow != *is_narrow && h2.set_initial_window_size(window).is_ok() {
+            *is_narrow = wants_narrow;
+        }
+        // Only a client that ignores the narrow window reaches this limit.
+        let is_excessive = totals.held.get() / 2 > totals.streams.capacity() || held > 1 << 30;
+        if (*is_narrow || !wants_narrow) && !is_excessive {
+            h2.set_target_window_size(CONNECTION_WINDOW + held as u32);
+        }
+    }
+}
+
+/// Sets every limit of h2, because its defaults end connections that etcd's clients use normally.
+fn builder() -> Builder {
+    let mut builder = Builder::new();
+    builder
+        .max_concurrent_streams(STREAMS_MAX)
+        .initial_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_frame_size(FRAME_BYTES as u32)
+        .max_send_buffer_size(STREAM_WINDOW as usize)
+        .max_header_list_size(HEAD_BYTES_MAX)
+        // A cancelled call takes at least 25 bytes, and all calls are accepted before the next turn.
+        .max_pending_accept_reset_streams(2 * TURN_BYTES / 25)
+        // h2 charges up to 256 bytes for each unread frame. The whole window may be filled with keep-alives of 8 bytes.
+        .data_frame_budget(CONNECTION_WINDOW as usize / 8 * 256)
+        // This counts over the life of a connection. It includes calls that were sent before the client knew `STREAMS_MAX`.
+        .max_local_error_reset_streams(Some(64 * STREAMS_MAX as usize))
+        // Late frames are ignored for this many streams that the server has ended, and for this long.
+        .max_concurrent_reset_streams(STREAMS_MAX as usize)
+        .reset_stream_duration(Duration::from_secs(10));
+    builder
+}
+
+/// Serves a connection whose client has sent the preface.
+pub(super) async fn run<H: Handler>(
+    mut connection: Connection,
+    handler: Rc<H>,
+    executor: Rc<LocalExecutor<'static>>,
+) {
+    let (shared, from) = (connection.shared.clone(), connection.ends.from);
+    let session = Rc::new(Session {
+        shared: shared.clone(),
+        link: connection.link.clone(),
+        from,
+        slot: shared.http2.connections.try_share(1),
+        held: Cell::new(0),
+        task: Cell::new(None),
+        readable: Cell::new(TURN_BYTES),
+        queue: Budget::new(QUEUED_BYTES_MAX),
+        queued: RefCell::default(),
+        sending: Progress::new(),
+        receiving: Progress::new(),
+    });
+    let socket = Socket::new(session.clone(), connection.take_input());
+    let spawn = |stream| executor.spawn(serve(stream, handler.clone())).detach();
+    let serving = accept_streams(&session, socket, spawn);
+    let result = match session.slot {
+        Some(_) => serving.await,
+        None => within(2 * shared.limits.head_timeout, Box::pin(serving)).await.unwrap_or(Ok(())),
+    };
+    session.queued.take();
+    match result {
+        Err(error) if error.is_go_away() => {
+            shared.warn("goaway", format_args!("gRPC connection from {from} ended with GOAWAY: {error}"));
+        }
+        Err(error) => log::debug!("gRPC connection from {from} ended: {error}"),
+        Ok(()) => {}
+    }
+}
+
+async fn accept_streams(
+    session: &Rc<Session>,
+    socket: Socket,
+    spawn: impl Fn(Stream),
+) -> Result<(), h2::Error> {
+    let (shared, is_admitted) = (&session.shared, session.slot.is_some());
+    // Boxed, so that the handshake's memory is not held for the life of the connection.
+    let mut h2 = Box::pin(builder().handshake(socket)).await?;
+    shared.enter(&session.link, Phase::Streams);
+    let mut closing = pin!(or(shared.stopped(), async {
+        if is_admitted { pending().await } else { _ = Timer::after(shared.limits.head_timeout).await }
+    }));
+    let (mut is_narrow, mut is_closing, mut must_close) = (false, false, false);
+    poll_fn(|context| {
+        session.task.set(Some(context.waker().clone()));
+        loop {
+            if !is_closing && (must_close || closing.as_mut().poll(context).is_ready()) {
+                let reason = if is_admitted { "the server is stopping" } else { "too many connections" };
+                log::debug!("sending GOAWAY to the gRPC client at {}: {reason}", session.from);
+                is_closing = true;
+                h2.graceful_shutdown();
+            }
+            session.adjust_windows(&mut h2, &mut is_narrow);
+            match h2.poll_accept(context)? {
+                Poll::Ready(Some((request, mut response))) => {
+                    // A call that was cancelled before it was accepted needs no work.
+                    if response.poll_reset(context).is_pending() {
+                        spawn(Stream::new(request, response, session.clone()));
+                    }
+                    // The client's next call then gets a new connection, for which there may be a slot.
+                    must_close = !is_admitted;
+                }
+                Poll::Ready(None) => return Poll::Ready(Ok(())),
+                Poll::Pending => break,
+            }
+        }
+        session.readable.set(TURN_BYTES);
+        if session.link.phase() != Phase::Write {
+            session.queued.take();
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+async fn serve<H: Handler>(mut stream: Stream, handler: Rc<H>) {
+    stream.room().wait_if_exhausted().await;
+    if handler.handle_stream(&mut stream).await.is_err() {
+        stream.abort();
+    }
+}

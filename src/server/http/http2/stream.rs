@@ -1,0 +1,339 @@
+//! One HTTP/2 request and its response.
+
+use std::{
+    borrow::Cow,
+    cell::{Cell, RefCell},
+    future::poll_fn,
+    rc::Rc,
+    task::{Poll, ready},
+    time::{Duration, Instant},
+};
+
+use async_io::Timer;
+use bytes::Bytes;
+use futures_lite::future::or;
+use h2::{Reason, RecvStream, SendStream, server::SendResponse};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, request::Parts};
+use solder_base::{budget::Share, signal::returning};
+
+use super::{FRAME_BYTES, STREAM_BYTES, Session};
+use crate::http::{BodyError, Closed, Requester, Room, limits::PROGRESS_BYTES_MIN, requester::Headers};
+
+/// What h2 allocates for each frame in its queue.
+const FRAME_OVERHEAD_BYTES: usize = 320;
+
+/// A request has a few hundred bytes of headers, which `STREAM_BYTES` includes.
+const USUAL_HEAD_BYTES: usize = 1 << 10;
+
+const TOO_MANY_CONNECTIONS: &str =
+    "too many gRPC connections: the limit is a quarter of the server's --max-connections";
+const TOO_MANY_STREAMS: &str =
+    "too many open gRPC calls: close some watches, or raise the server's --max-connections";
+
+pub struct Stream {
+    head: Parts,
+    input: RecvStream,
+    /// Data received while the request waited for memory. Its flow-control capacity has not been released yet.
+    held: Vec<u8>,
+    response: SendResponse<Bytes>,
+    /// Set once the response has begun.
+    output: Option<SendStream<Bytes>>,
+    session: Rc<Session>,
+    /// `None`: there are too many streams.
+    slot: Option<Share>,
+    /// The memory reservation for a large message.
+    share: RefCell<Option<Rc<Share>>>,
+}
+
+impl Stream {
+    pub(super) fn new(
+        request: http::Request<RecvStream>,
+        response: SendResponse<Bytes>,
+        session: Rc<Session>,
+    ) -> Stream {
+        let (head, input) = request.into_parts();
+        let head_bytes: usize = head.headers.values().map(|value| 64 + value.len()).sum();
+        let slot = session
+            .shared
+            .http2
+            .streams
+            .try_share(STREAM_BYTES + head_bytes.saturating_sub(USUAL_HEAD_BYTES));
+        Stream {
+            head,
+            input,
+            held: Vec::new(),
+            response,
+            output: None,
+            session,
+            slot,
+            share: RefCell::default(),
+        }
+    }
+
+    /// Fails with a reason if the server is too busy for this call. Long-lived calls may use only three quarters of the
+    /// stream slots, which leaves the rest for short calls.
+    pub fn check_limits(&self, is_long: bool) -> Result<(), &'static str> {
+        let Session { shared, from, slot, .. } = &*self.session;
+        let streams = &shared.http2.streams;
+        let reason = match (slot, &self.slot) {
+            (None, _) => TOO_MANY_CONNECTIONS,
+            (_, Some(_)) if !is_long || streams.used() <= streams.capacity() / 4 * 3 => return Ok(()),
+            _ => TOO_MANY_STREAMS,
+        };
+        shared.warn(reason, format_args!("refused a gRPC client at {from}: {reason}"));
+        Err(reason)
+    }
+
+    pub fn requester(&self) -> Requester<'_> {
+        Requester {
+            headers: Headers::Http2(&self.head.headers),
+            link: &self.session.link,
+            from: self.session.from,
+        }
+    }
+
+    pub fn method(&self) -> &str {
+        self.head.method.as_str()
+    }
+
+    /// Frees the request headers. Call this for a long-lived stream.
+    pub fn forget_headers(&mut self) {
+        self.head.headers = HeaderMap::new();
+    }
+
+    pub fn path(&self) -> &str {
+        self.head.uri.path()
+    }
+
+    /// Returns the back-pressure handle. Wait on it before producing a large response.
+    pub fn room(&self) -> Room {
+        Room(self.session.shared.clone())
+    }
+
+    /// Holds the memory reservation for a large message until `keep` is called again.
+    pub(crate) fn keep(&self, share: Option<Rc<Share>>) {
+        self.share.replace(share);
+    }
+
+    /// Shrinks the reservation made by `wait_for_body` to what a body of this size needs.
+    pub(crate) fn shrink_body(&self, bytes: usize) {
+        self.share
+            .borrow_mut()
+            .iter_mut()
+            .filter_map(Rc::get_mut)
+            .for_each(|share| share.shrink_to(2 * bytes));
+    }
+
+    /// Waits until memory is reserved for a large request. Cancel-safe.
+    pub(crate) async fn wait_for_body(&mut self, bytes: usize) -> Result<(), BodyError> {
+        self.keep(None);
+        let Stream { input, held, session, .. } = self;
+        let collect = poll_fn(|context| {
+            loop {
+                match ready!(input.poll_data(context)) {
+                    Some(Ok(data)) => {
+                        session.set_held(0, data.len());
+                        held.extend_from_slice(&data);
+                    }
+                    Some(Err(_)) => return Poll::Ready(Err(BodyError::Closed)),
+                    None => return Poll::Pending,
+                }
+            }
+        });
+        let share = or(session.shared.share_for_body(bytes), collect).await?;
+        self.keep(share.map(Rc::new));
+        Ok(())
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.session.shared.is_stopping()
+    }
+
+    /// Returns some received bytes. `None`: the client sends no more, or the server is stopping. Cancel-safe.
+    pub async fn receive(&mut self) -> Result<Option<Bytes>, Closed> {
+        let bytes = if self.held.is_empty() {
+            let stopped = returning(self.session.shared.stopped(), None);
+            let Some(bytes) = or(poll_fn(|cx| self.input.poll_data(cx)), stopped).await else {
+                return Ok(None);
+            };
+            bytes.map_err(|_| Closed)?
+        } else {
+            self.session.set_held(self.held.len(), 0);
+            std::mem::take(&mut self.held).into()
+        };
+        self.input.flow_control().release_capacity(bytes.len()).map_err(|_| Closed)?;
+        Ok(Some(bytes))
+    }
+
+    /// Like `receive`, for the rest of a partial message. Fails if the client stalls while others need its memory.
+    pub async fn receive_rest(&mut self, pace: &mut Pace) -> Result<Option<Bytes>, Closed> {
+        let (session, share) = (self.session.clone(), self.share.borrow().clone());
+        // The client could not send while this message waited for memory.
+        let since = *pace.since.get_or_insert_with(|| session.receiving.moved(Instant::now()));
+        let is_wanted = || share.as_deref().is_some_and(Share::is_wanted);
+        let bytes = or(self.receive(), session.receiving.stalled(&session, since, is_wanted)).await?;
+        pace.moved(&session.receiving, bytes.as_ref().map_or(0, Bytes::len));
+        Ok(bytes)
+    }
+
+    /// Returns when the client cancels this request or disconnects, or when the server stops. Cancel-safe.
+    pub async fn ended(&mut self) {
+        let cancelled = poll_fn(|cx| match &mut self.output {
+            Some(output) => output.poll_reset(cx),
+            None => self.response.poll_reset(cx),
+        });
+        or(async { drop(cancelled.await) }, self.session.shared.stopped()).await;
+    }
+
+    /// Begins the response.
+    pub fn start(&mut self, status: u16, headers: &[(&'static str, &str)]) -> Result<(), Closed> {
+        self.output = Some(self.respond(status, headers, false)?);
+        Ok(())
+    }
+
+    pub fn is_started(&self) -> bool {
+        self.output.is_some()
+    }
+
+    /// Sends a response without a body.
+    pub fn reply(&mut self, status: u16, headers: &[(&'static str, &str)]) -> Result<(), Closed> {
+        self.respond(status, headers, true).map(drop)
+    }
+
+    fn respond(
+        &mut self,
+        status: u16,
+        headers: &[(&'static str, &str)],
+        is_end: bool,
+    ) -> Result<SendStream<Bytes>, Closed> {
+        let mut response = Response::new(());
+        *response.status_mut() = StatusCode::from_u16(status).map_err(|_| Closed)?;
+        *response.headers_mut() = map(headers);
+        self.response.send_response(response, is_end).map_err(|_| Closed)
+    }
+
+    /// Sends a part of the body. Borrowed bytes must be covered by the share that `keep` was given.
+    ///
+    /// h2 gets copies of small chunks, so a large message is freed as soon as this returns.
+    pub async fn send(&mut self, mut bytes: Cow<'_, [u8]>) -> Result<(), Closed> {
+        let (session, share, length) = (&*self.session, self.share.borrow().clone(), bytes.len());
+        let output = self.output.as_mut().expect("the response has begun");
+        let rest =
+            session.shared.hold_rest(None, if share.is_some() { length.min(FRAME_BYTES) } else { length });
+        let is_wanted =
+            || share.as_deref().is_some_and(Share::is_wanted) || rest.is_some() && !session.shared.has_room();
+        let (mut sent, mut pace) = (0, Pace::default());
+        while sent < length {
+            let (wanted, since) =
+                ((length - sent).min(FRAME_BYTES), *pace.since.get_or_insert_with(Instant::now));
+            output.reserve_capacity(wanted);
+            if output.capacity() == 0 {
+                let capacity =
+                    async { poll_fn(|cx| output.poll_capacity(cx)).await.and_then(Result::ok).ok_or(Closed) };
+                // Boxed, because most responses do not wait.
+                or(capacity, Box::pin(session.sending.stalled(session, since, is_wanted))).await?;
+            }
+            let queued = session.queue.share(output.capacity().min(wanted) + FRAME_OVERHEAD_BYTES).await;
+            // The client may have reduced the window during the wait.
+            let chunk = match output.capacity().min(queued.bytes() - FRAME_OVERHEAD_BYTES) {
+                0 => continue,
+                all if all == length => std::mem::take(&mut bytes).into_owned(),
+                some => bytes[sent..][..some].to_vec(),
+            };
+            sent += chunk.len();
+            pace.moved(&session.sending, if sent == length { PROGRESS_BYTES_MIN } else { chunk.len() });
+            output.send_data(chunk.into(), false).map_err(|_| Closed)?;
+            session.queued.borrow_mut().push(queued);
+        }
+        Ok(())
+    }
+
+    /// Ends the response with headers that follow its body.
+    pub fn finish(&mut self, trailers: &[(&'static str, &str)]) -> Result<(), Closed> {
+        let output = self.output.as_mut().expect("the response has begun");
+        output.send_trailers(map(trailers)).map_err(|_| Closed)
+    }
+
+    /// Ends a stream whose request may have been executed. REFUSED_STREAM would make clients repeat it (RFC 9113, section 8.7).
+    pub(super) fn abort(&mut self) {
+        self.response.send_reset(Reason::INTERNAL_ERROR);
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if !self.held.is_empty() {
+            self.session.set_held(self.held.len(), 0);
+        }
+    }
+}
+
+fn map(headers: &[(&'static str, &str)]) -> HeaderMap {
+    let mut map = HeaderMap::with_capacity(headers.len());
+    for (name, value) in headers {
+        // Values are numbers, fixed texts, or percent-encoded.
+        if let Ok(value) = HeaderValue::from_str(value) {
+            map.insert(HeaderName::from_static(name), value);
+        }
+    }
+    map
+}
+
+/// The progress of one message.
+#[derive(Default)]
+pub struct Pace {
+    /// When the current wait began. It restarts each time `PROGRESS_BYTES_MIN` bytes have been transferred.
+    since: Option<Instant>,
+    bytes: usize,
+}
+
+impl Pace {
+    fn moved(&mut self, connection: &Progress, bytes: usize) {
+        self.bytes += bytes;
+        if let Some(since) = self.since.filter(|_| self.bytes >= PROGRESS_BYTES_MIN) {
+            *self = Pace { since: Some(connection.moved(since)), bytes: 0 };
+        }
+    }
+}
+
+/// The progress of a connection in one direction.
+pub(super) struct Progress {
+    moved_at: Cell<Instant>,
+    /// The latest start time of any completed wait. A stream that has been waiting since earlier was overtaken.
+    served_since: Cell<Instant>,
+}
+
+impl Progress {
+    pub(super) fn new() -> Progress {
+        Progress { moved_at: Cell::new(Instant::now()), served_since: Cell::new(Instant::now()) }
+    }
+
+    /// Records that a stream made progress after waiting from `since`. Returns the current time.
+    fn moved(&self, since: Instant) -> Instant {
+        self.served_since.set(self.served_since.get().max(since));
+        self.moved_at.set(Instant::now());
+        self.moved_at.get()
+    }
+
+    /// Fails once the client has stalled a stream and other requests need its memory. The wait began at `since`.
+    ///
+    /// On a slow link, a stream may wait a long time for its turn. It counts as stalled only if another stream overtook
+    /// it, or if the whole connection makes no progress.
+    async fn stalled<T>(
+        &self,
+        session: &Session,
+        since: Instant,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<T, Closed> {
+        let timeout: Duration = session.shared.limits.body_timeout;
+        loop {
+            Timer::after(since.elapsed().clamp(timeout / 40, timeout / 10)).await;
+            let is_overtaken = since.elapsed() >= timeout && self.served_since.get() > since;
+            if is_wanted() && (is_overtaken || self.moved_at.get().elapsed() >= timeout) {
+                let (from, why) = (session.from, "it has stalled, and other clients need its memory");
+                session.shared.warn("stalled", format_args!("aborted a gRPC call from {from}: {why}"));
+                return Err(Closed);
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The HTTP server. HTTP/1.1 is implemented here on top of httparse. HTTP/2, for gRPC, uses the h2 crate.
+//!
+//! ```text
+//!   listener -> server -- a task for each --> connection -> Handler
+//!                 |                            |    ^  head, chunked, guard   pure
+//!                 |                            +-- http2, if the client begins with its preface --> Handler::handle_stream
+//!              sweeper: closes slow ones     link   +- exchange, body, websocket
+//! ```
+//!
+//! - Anything that two parsers could read differently is refused, never repaired.
+//! - An idle connection holds no buffer. The limits are defined in `limits`.
+//! - Requests read no clock and set no timer. One sweeper task enforces the timeouts of all connections.
+//! - No input can cause a panic.
+//!
+//! This module knows nothing about etcd's API or JSON. It is single-threaded and needs no locking, except for the
+//! thread that computes TLS handshakes (`tls`).
+
+mod answer;
+mod body;
+mod connection;
+mod exchange;
+mod guard;
+mod head;
+#[cfg(feature = "grpc")]
+mod http2;
+mod limits;
+mod link;
+mod listener;
+mod pool;
+mod requester;
+mod server;
+mod shared;
+mod status;
+mod sweeper;
+mod tls;
+mod websocket;
+
+pub use exchange::Exchange;
+pub use guard::{Caller, Guard, Own, Refusal};
+pub use head::{Framing, HeadError, RequestHead, parse_head};
+#[cfg(feature = "grpc")]
+pub use http2::{Pace, Stream};
+pub use limits::{Limits, Options, Traffic};
+pub use listener::Listener;
+pub use requester::Requester;
+pub use server::{HttpServer, serve};
+pub use shared::Room;
+pub use solder_base::input::chunked::{BadChunk, Chunked, Piece};
+pub use solder_base::input::percent::{BadEscape, decode_path, decode_query};
+pub use tls::Certificate;
+pub use websocket::WebSocket;
+
+/// The client has disconnected, or the connection is unusable. Handlers cannot recover, and propagate it with `?`.
+#[derive(Debug)]
+pub struct Closed;
+
+/// Why a body cannot be read. Unless the client has disconnected, the handler sends a response. The connection is then
+/// closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BodyError {
+    /// 413.
+    #[error("the body has more than {bytes_max} bytes")]
+    TooLarge { bytes_max: usize },
+    /// 400: the chunks are malformed.
+    #[error("the chunks of the body are malformed")]
+    Malformed,
+    /// 503: other requests are using all the memory for bodies. A later retry may succeed.
+    #[error("too many requests have large bodies: try again later")]
+    Busy,
+    #[error("the connection is closed")]
+    Closed,
+}
+
+/// Handles requests.
+#[allow(async_fn_in_trait)]
+pub trait Handler: 'static {
+    async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed>;
+
+    /// Handles an HTTP/2 request. If the handler sends no response, the stream is reset.
+    #[cfg(feature = "grpc")]
+    async fn handle_stream(&self, _stream: &mut Stream) -> Result<(), Closed> {
+        Err(Closed)
+    }
+
+    /// Returns further names under which browsers may address the board, as host names or URLs.
+    fn names(&self) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+/// The head of a response. The server adds Content-Length or Transfer-Encoding and the headers of every response (CORS), but no
+/// Date.
+#[derive(Clone, Copy, Debug)]
+pub struct Head<'a> {
+    pub status: u16,
+    /// If empty, the header is omitted.
+    pub content_type: &'a str,
+    pub headers: &'a [(&'a str, &'a str)],
+}

@@ -1,0 +1,164 @@
+//! Accepts connections, and shuts down cleanly.
+
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    future::Future,
+    io::{self, Write},
+    net::{IpAddr, SocketAddr, TcpStream},
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use async_io::Async;
+use futures_lite::future::{or, yield_now};
+use smol::{LocalExecutor, Task};
+use solder_base::logging::RateLimit;
+
+#[cfg(feature = "grpc")]
+use super::http2;
+use super::{
+    Handler, Listener,
+    answer::{self, Afterwards, Extent},
+    connection::{self, Connection, Ends},
+    limits::Options,
+    link::Link,
+    shared::Shared,
+    sweeper::{pause, sweep},
+};
+
+/// The most connections that are accepted before other tasks get their turn.
+const ACCEPTED_MAX: usize = 16;
+
+/// The pause after an error: if the system lacks descriptors or memory, some may be free by then.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// A running server, whose listeners may change.
+pub struct HttpServer<H> {
+    shared: Rc<Shared>,
+    handler: Rc<H>,
+    executor: Rc<LocalExecutor<'static>>,
+    /// One accept task per address. Dropping a task closes its listener, but not its connections.
+    accepting: RefCell<BTreeMap<SocketAddr, Task<()>>>,
+}
+
+impl<H: Handler> HttpServer<H> {
+    pub fn new(options: Options, handler: Rc<H>, executor: Rc<LocalExecutor<'static>>) -> HttpServer<H> {
+        HttpServer { shared: Rc::new(Shared::new(options)), handler, executor, accepting: RefCell::default() }
+    }
+
+    /// Accepts connections on one more address.
+    pub fn open(&self, listener: Listener) {
+        let address = listener.address();
+        let accepting = accept(listener, self.shared.clone(), self.handler.clone(), self.executor.clone());
+        self.accepting.borrow_mut().insert(address, self.executor.spawn(accepting));
+    }
+
+    /// Stops accepting connections on this address. Existing connections stay open.
+    pub fn close(&self, address: SocketAddr) {
+        drop(self.accepting.borrow_mut().remove(&address));
+    }
+
+    /// Serves until `stop` completes. Then waits up to `stop_timeout` for requests in flight, and returns.
+    pub async fn run(&self, stop: impl Future<Output = ()>) {
+        let shared = &self.shared;
+        or(stop, sweep(shared)).await;
+        drop(self.accepting.take());
+        shared.stop();
+        or(all_gone(shared), or(pause(shared.limits.stop_timeout), sweep(shared))).await;
+        for link in shared.links.borrow().values() {
+            link.cut();
+        }
+    }
+}
+
+/// Serves on these addresses until `stop` is ready. See [`HttpServer::run`].
+pub async fn serve<H: Handler>(
+    listeners: Vec<Listener>,
+    options: Options,
+    handler: Rc<H>,
+    executor: Rc<LocalExecutor<'static>>,
+    stop: impl Future<Output = ()>,
+) {
+    let server = HttpServer::new(options, handler, executor);
+    listeners.into_iter().for_each(|listener| server.open(listener));
+    server.run(stop).await;
+}
+
+async fn all_gone(shared: &Shared) {
+    while !shared.links.borrow().is_empty() {
+        shared.all_gone.raised().await;
+    }
+}
+
+async fn accept<H: Handler>(
+    listener: Listener,
+    shared: Rc<Shared>,
+    handler: Rc<H>,
+    executor: Rc<LocalExecutor<'static>>,
+) {
+    let mut told = RateLimit::default();
+    loop {
+        for _ in 0..ACCEPTED_MAX {
+            match listener.socket.accept().await {
+                Ok((socket, from)) => {
+                    let from = (from.ip().to_canonical(), listener.needs_tls);
+                    welcome(socket, from, &shared, &handler, &executor);
+                }
+                Err(error) => recover(&listener, &error, &mut told).await,
+            }
+        }
+        yield_now().await;
+    }
+}
+
+/// Handles an `accept` error. An interrupted call or a client that disconnected early is ignored. After any other error
+/// this pauses: a shortage of system resources lasts a while, so an immediate retry would only waste CPU time.
+async fn recover(listener: &Listener, error: &io::Error, told: &mut RateLimit) {
+    if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted) {
+        if let Some(left_out) = told.may(Instant::now()) {
+            log::warn!("accepting on {}: {error}; trying again in {PAUSE:?}{left_out}", listener.address());
+        }
+        pause(PAUSE).await;
+    }
+}
+
+fn welcome<H: Handler>(
+    socket: Async<TcpStream>,
+    (from, needs_tls): (IpAddr, bool),
+    shared: &Rc<Shared>,
+    handler: &Rc<H>,
+    executor: &Rc<LocalExecutor<'static>>,
+) {
+    if shared.links.borrow().len() >= shared.limits.connections_max {
+        shared.warn("connections", format_args!("refused a client at {from}: --max-connections is reached"));
+        return turn_away(&socket);
+    }
+    // This fails if the client has already disconnected.
+    let Ok(to) = socket.get_ref().local_addr() else { return };
+    let ends = Ends { to: to.ip().to_canonical(), from };
+    let connection = Connection::new(shared.clone(), Link::new(socket), ends, needs_tls);
+    let serving = connection::run(connection, handler.clone());
+    #[cfg(feature = "grpc")]
+    let serving = {
+        let (handler, streams) = (handler.clone(), executor.clone());
+        async move {
+            if let Some(connection) = serving.await {
+                // Boxed, so that HTTP/1.1 connections do not reserve memory for the HTTP/2 future.
+                Box::pin(http2::run(connection, handler, streams)).await;
+            }
+        }
+    };
+    executor.spawn(serving).detach();
+}
+
+/// Sends a 503 response, if that is possible without blocking.
+fn turn_away(socket: &Async<TcpStream>) {
+    let head = super::Head { status: 503, content_type: "text/plain; charset=utf-8", headers: &[] };
+    let text = b"too many connections\n";
+    let mut out = Vec::new();
+    answer::write_head(&mut out, &head, Extent::Length(text.len()), Afterwards::Close);
+    out.extend_from_slice(text);
+    let _ = (&mut socket.get_ref()).write(&out);
+    let _ = socket.get_ref().shutdown(std::net::Shutdown::Write);
+}

@@ -1,0 +1,197 @@
+//! The server side of TLS for client connections.
+//!
+//! ```text
+//!   socket --read_tls--> session --reader--> plain bytes         all on the main thread, as with plain HTTP,
+//!   socket <-write_tls-- session <--writer-- plain bytes         except for the handshake's signature
+//! ```
+//!
+//! A handshake can cost a small board hundreds of milliseconds of CPU time. A dedicated thread computes handshakes one
+//! at a time, so that the main thread keeps serving connected clients. Waiting for a client does not occupy that
+//! thread. A connection that sends nothing costs no more than a plain one, and has the same timeout.
+
+use std::{
+    cell::OnceCell,
+    io::{self, IoSlice, Read as _, Write as _},
+    net::TcpStream,
+    sync::{Arc, PoisonError, RwLock},
+    thread,
+};
+
+use async_io::Async;
+use rustix::net::sockopt;
+use rustls::{CertificateError, Error, ServerConfig, ServerConnection};
+use smol::channel::{Receiver, Sender, bounded};
+use solder_base::system;
+
+/// The first byte of a TLS handshake. No HTTP method begins with it.
+pub(super) const HANDSHAKE: u8 = 0x16;
+
+/// The encrypted bytes that a session buffers when the socket is full: one TLS record.
+pub(super) const SEND_BUFFER_BYTES: usize = 16 << 10;
+
+/// The capacity of the handshake thread's queue. A handshake is queued only after its client has sent a message. When
+/// the queue is full, further handshakes wait in their connections' tasks.
+const WAITING_MAX: usize = 64;
+
+const STACK_BYTES: usize = 512 << 10;
+
+/// The configuration for new connections, which another thread may replace. `None`: TLS is off.
+pub type Certificate = Arc<RwLock<Option<Arc<ServerConfig>>>>;
+
+/// A job for the handshake thread: the session to advance, and the channel for the result.
+type Step = (Box<ServerConnection>, Sender<Done>);
+
+type Done = (Box<ServerConnection>, Result<(), Error>);
+
+/// Runs the CPU-heavy steps of TLS handshakes on a dedicated thread.
+pub(super) struct Handshakes {
+    certificate: Certificate,
+    /// The thread's job queue. The first handshake starts the thread.
+    steps: OnceCell<Sender<Step>>,
+}
+
+impl Handshakes {
+    pub(super) fn new(certificate: Certificate) -> Handshakes {
+        Handshakes { certificate, steps: OnceCell::new() }
+    }
+
+    fn thread(&self) -> io::Result<&Sender<Step>> {
+        if let Some(steps) = self.steps.get() {
+            return Ok(steps);
+        }
+        let (steps, asked) = bounded(WAITING_MAX);
+        thread::Builder::new()
+            .name("handshakes".into())
+            .stack_size(STACK_BYTES)
+            .spawn(move || compute(&asked))?;
+        Ok(self.steps.get_or_init(|| steps))
+    }
+
+    pub(super) fn config(&self) -> Option<Arc<ServerConfig>> {
+        self.certificate.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Processes the client's handshake messages on the handshake thread.
+    async fn step(&self, session: Box<ServerConnection>) -> io::Result<Done> {
+        let (done, answer) = bounded(1);
+        let ended = || io::Error::other("the thread for handshakes has ended");
+        self.thread()?.send((session, done)).await.map_err(|_| ended())?;
+        answer.recv().await.map_err(|_| ended())
+    }
+}
+
+/// The handshake thread. It runs at low priority so that connected clients come first, and exits with the server.
+fn compute(asked: &Receiver<Step>) {
+    system::lower_priority();
+    while let Ok((mut session, done)) = asked.recv_blocking() {
+        let result = session.process_new_packets().map(drop);
+        // The connection may have closed in the meantime.
+        let _ = done.try_send((session, result));
+    }
+}
+
+/// Explains a failed handshake that an administrator can fix.
+pub(super) fn rejection(error: &io::Error) -> Option<String> {
+    Some(match error.get_ref()?.downcast_ref()? {
+        // rustls exposes this cause only through `Debug`.
+        Error::InvalidCertificate(cause) if format!("{cause:?}").contains("UnsupportedCertVersion") => {
+            "its certificate is X.509 v1. Issue it again with an extension, such as extendedKeyUsage=clientAuth".into()
+        }
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            "its certificate was not signed by a CA in --trusted-ca-file".into()
+        }
+        Error::InvalidCertificate(cause) => format!("its certificate is invalid: {cause}"),
+        Error::NoCertificatesPresented => "it sent no certificate, which --client-cert-auth requires".into(),
+        Error::PeerIncompatible(cause) => format!("no common TLS version or cipher ({cause:?}). See --tls-min-version"),
+        _ => return None,
+    })
+}
+
+/// A session after its handshake.
+pub(super) struct Session(Box<ServerConnection>);
+
+impl Session {
+    /// Performs the handshake with a client that has sent its first byte. All socket I/O stays on this thread.
+    pub(super) async fn accept(socket: &Async<TcpStream>, by: &Handshakes) -> io::Result<Session> {
+        let config = by.config().ok_or_else(|| io::Error::other("TLS is off"))?;
+        let mut session = Box::new(ServerConnection::new(config).map_err(io::Error::other)?);
+        session.set_buffer_limit(Some(SEND_BUFFER_BYTES));
+        loop {
+            while session.wants_write() {
+                socket.write_with(|mut socket| session.write_tls(&mut socket)).await?;
+            }
+            if !session.is_handshaking() {
+                // The client's last handshake message gets no reply, and the client's kernel may hold back the request
+                // until that message is acknowledged. Avoid the delayed ACK.
+                if let Err(error) = sockopt::set_tcp_quickack(socket, true) {
+                    log::debug!("the first request may come 40 ms later: {error}");
+                }
+                return Ok(Session(session));
+            }
+            if socket.read_with(|mut socket| session.read_tls(&mut socket)).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let result;
+            (session, result) = by.step(session).await?;
+            if let Err(error) = result {
+                // The alert tells the client why, if the socket accepts it.
+                let _ = session.write_tls(&mut socket.get_ref());
+                return Err(io::Error::other(error));
+            }
+        }
+    }
+
+    /// The client's own certificate, DER.
+    pub(super) fn client_certificate(&self) -> Option<Vec<u8>> {
+        Some(self.0.peer_certificates()?.first()?.to_vec())
+    }
+
+    /// Returns true if decrypted bytes are already buffered, so there is no need to wait for the socket.
+    pub(super) fn has_plain(&mut self) -> bool {
+        self.0.process_new_packets().is_ok_and(|state| state.plaintext_bytes_to_read() > 0)
+    }
+
+    /// Reads decrypted bytes. Returns 0 if the client has closed its side.
+    pub(super) fn read(&mut self, mut socket: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.0.reader().read(buffer) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                // The client closed without close_notify. HTTP framing still detects a truncated body.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
+                read => return read,
+            }
+            if self.0.read_tls(&mut socket)? == 0 {
+                return Ok(0);
+            }
+            if let Err(error) = self.0.process_new_packets() {
+                // Send the TLS alert, in case the client is still reading.
+                let _ = self.0.write_tls(&mut socket);
+                return Err(io::Error::new(io::ErrorKind::InvalidData, error));
+            }
+        }
+    }
+
+    /// Encrypts as much as fits in the send buffer, and sends what the socket accepts. `flush` sends the rest.
+    pub(super) fn write(&mut self, socket: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.flush(socket)?;
+        let bytes = self.0.writer().write_vectored(parts)?;
+        match self.flush(socket) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
+            _ => Ok(bytes),
+        }
+    }
+
+    pub(super) fn flush(&mut self, mut socket: &TcpStream) -> io::Result<()> {
+        while self.0.wants_write() {
+            self.0.write_tls(&mut socket)?;
+        }
+        Ok(())
+    }
+
+    /// Sends close_notify.
+    pub(super) fn end(&mut self, socket: &TcpStream) {
+        self.0.send_close_notify();
+        // If the socket is full, the client sees only the TCP shutdown.
+        let _ = self.flush(socket);
+    }
+}

@@ -1,0 +1,37 @@
+//! Reports listen addresses that this board does not have yet. Wi-Fi, for example, may connect minutes after startup.
+//!
+//! `system::listen_early` binds such addresses at startup, so they work as soon as they appear.
+
+use std::{net::SocketAddr, time::Duration};
+
+use async_io::Timer;
+use solder_base::system::is_own_address;
+use solder_client::rpc::{Condition, conditions::ADDRESS_MISSING};
+use solder_node::member::Member;
+
+/// The polling interval. Each poll costs one system call per address.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) fn missing(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    addresses.into_iter().filter(|address| !is_own_address(address.ip())).collect()
+}
+
+pub(super) fn explain(missing: &[SocketAddr]) -> Condition {
+    let all: Vec<String> = missing.iter().map(ToString::to_string).collect();
+    let details = format!("not served yet: {}: this board has no such address now", all.join(", "));
+    ADDRESS_MISSING.with(details, "see `ip address`; it is served there as soon as it has")
+}
+
+/// Reports the missing addresses as a condition, and logs each one when it appears. Returns when none is missing.
+pub(super) async fn watch(member: Member, mut missing: Vec<SocketAddr>) {
+    while !missing.is_empty() {
+        member.report(explain(&missing));
+        Timer::after(LOOK_EVERY).await;
+        let (here, still): (Vec<_>, Vec<_>) =
+            missing.into_iter().partition(|address| is_own_address(address.ip()));
+        here.iter()
+            .for_each(|address| log::info!("this board has the address of {address} now, and serves there"));
+        missing = still;
+    }
+    member.clear(ADDRESS_MISSING);
+}

@@ -1,0 +1,135 @@
+//! Converts the settings into the options of the member, the peer transport, the HTTP server and the API.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use solder_core::store;
+use solder_node::{join::Origin, member, peer};
+
+use crate::{api, config::Settings, http};
+
+/// File descriptors to allow in addition to client connections, for files, internal sockets and the like.
+const DESCRIPTORS_BESIDE: u64 = 64;
+
+/// The minimum disk space that the database preallocates beyond its used pages.
+const HEADROOM_BYTES_MIN: u64 = 8 << 20;
+
+/// The initial size of the database's memory map. It grows up to `Budget::db_map_bytes_max`.
+const MAP_BYTES: u64 = 64 << 20;
+
+/// The member's options.
+pub fn member(settings: &Settings) -> member::Options {
+    let budget = &settings.budget;
+    let defaults = member::Options::new(&settings.data_dir);
+    member::Options {
+        https: member::Https { port: settings.https_port(), pin: None, policy: settings.tls_policy },
+        name: settings.name.clone(),
+        is_default_name: settings.is_default_name,
+        host_name: host_name(settings),
+        // A board that only lists its GPIO lines has no commands or wires to lose, so it does not count.
+        #[cfg(feature = "gpio")]
+        has_devices: settings.devices.as_ref().is_some_and(|own| own.is_all || !own.devices.is_empty()),
+        cluster_token: settings.cluster_token.clone(),
+        peer_urls: settings.advertise_peer_urls.clone(),
+        client_urls: settings.advertise_client_urls.clone(),
+        start: start(settings),
+        force_new_cluster: settings.force_new_cluster,
+        is_force_persistent: settings.force_source.is_some(),
+        learners_max: settings.learners_max,
+        autopilot: settings.is_autopilot_from_the_first.then(|| settings.autopilot.change()),
+        strict_reconfig: settings.strict_reconfig_check,
+        heartbeat: settings.heartbeat_interval,
+        election: settings.election_timeout,
+        request_timeout: member::REQUEST_TIMEOUT + 2 * settings.election_timeout,
+        quota_bytes: settings.quota_bytes.unwrap_or(u64::MAX),
+        auto_compaction: settings.auto_compaction,
+        flush_interval: budget.flush_interval,
+        wal_segment_bytes: budget.wal_segment_bytes,
+        store: store::Options {
+            pending_bytes_max: budget.pending_bytes_max,
+            flush_pages_max: budget.flush_pages_max,
+            ..store::Options::default()
+        },
+        lmdb: store::LmdbOptions {
+            map_bytes: MAP_BYTES.min(budget.db_map_bytes_max),
+            map_bytes_max: budget.db_map_bytes_max,
+            // Half of the headroom may be used up when the disk fills, and the pending changes must still fit.
+            headroom_bytes: HEADROOM_BYTES_MIN.max(2 * budget.pending_bytes_max),
+        },
+        slow_request: settings.slow_request,
+        reach: settings.reach.clone(),
+        joining: settings.autopilot,
+        has_made_keys: Some(|folder, hardware| drop(Origin::of_member(folder, hardware))),
+        ..defaults
+    }
+}
+
+/// The host's name, unless it is a placeholder or etcd's default.
+fn host_name(settings: &Settings) -> Option<String> {
+    const NONE: [&str; 3] = ["default", "localhost", "(none)"];
+    let name = settings.is_default_name.then(|| settings.name.clone());
+    name.filter(|name| !NONE.contains(&name.as_str()))
+}
+
+fn start(settings: &Settings) -> member::Start {
+    match settings.initial_cluster.len() {
+        0 | 1 => member::Start::Alone,
+        _ => member::Start::Together(settings.initial_cluster.clone()),
+    }
+}
+
+/// The options for connections to peers.
+pub(super) fn peers(tls: Option<peer::Tls>, opened: &member::Opened) -> peer::Options {
+    let (cluster, member, incarnation) = opened.ids();
+    let start = opened.start_mark();
+    peer::Options { tls, start, ..peer::Options::new(cluster, member, incarnation) }
+}
+
+pub(super) fn http(settings: &Settings, certificate: Option<http::Certificate>) -> http::Options {
+    let limits = http::Limits { connections_max: settings.budget.connections_max, ..http::Limits::default() };
+    http::Options {
+        limits,
+        host_whitelist: settings.host_whitelist.clone(),
+        cors: settings.cors.clone(),
+        certificate,
+        ..http::Options::default()
+    }
+}
+
+pub(super) fn api(settings: &Settings) -> api::Options {
+    api::Options {
+        request_bytes_max: settings.request_bytes_max,
+        txn_ops_max: settings.txn_ops_max,
+        watch_progress_interval: settings.watch_progress_interval,
+        discovery: api::DiscoveryOptions {
+            public: settings.discovery_public,
+            alone: settings.discovery_alone,
+            url: member::client_urls(&settings.advertise_client_urls).swap_remove(0),
+            ..api::DiscoveryOptions::default()
+        },
+        auth: settings.auth.clone(),
+        wear: wear(settings),
+    }
+}
+
+/// Returns the options for SD card wear. Writes are not counted if the data directory is in memory.
+fn wear(settings: &Settings) -> api::WearOptions {
+    let defaults = api::WearOptions::default();
+    let is_in_memory = super::storage::is_in_memory(&settings.data_dir);
+    api::WearOptions {
+        card_endurance_bytes: settings.card_endurance_bytes,
+        count: if is_in_memory { || None } else { defaults.count },
+    }
+}
+
+/// Raises the limit on open files, because each connection needs a descriptor. The soft limit is usually only 1024.
+pub(super) fn raise_descriptors(connections_max: usize) {
+    let wanted = connections_max as u64 + DESCRIPTORS_BESIDE;
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let Some(current) = current.filter(|&current| current < wanted) else { return };
+    let raised = maximum.map_or(wanted, |maximum| maximum.min(wanted)).max(current);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }) {
+        log::warn!("cannot raise the limit of open files from {current} to {raised}: {error}");
+    } else if raised < wanted {
+        let connections = raised - DESCRIPTORS_BESIDE;
+        log::warn!("{raised} open files are allowed: at most about {connections} connections");
+    }
+}

@@ -1,0 +1,57 @@
+//! Starts the service tasks: the agent that checks and publishes this board's services, mDNS announcements, and DNS.
+
+use std::rc::Rc;
+
+use smol::{LocalExecutor, Task};
+use solder_edge::{
+    dns::{self, Dns},
+    services::{self, Catalogue, Handle, OwnNames},
+};
+use solder_node::member::{Cluster, Member};
+
+use crate::{api::Api, config::Settings};
+
+/// Binds the DNS addresses. Failing to bind the default is not an error: another member on this machine may have it.
+pub(super) fn bind(settings: &Settings) -> Result<Vec<Dns>, String> {
+    let mut bound = Vec::new();
+    for address in &settings.services.dns {
+        match dns::bind(*address) {
+            Ok(dns) => bound.push(dns),
+            Err(error) if settings.services.dns_is_optional => {
+                log::info!("{error}; this board answers no DNS")
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(bound)
+}
+
+/// Starts the tasks, which run until they are dropped.
+pub(super) fn serve(
+    api: Api,
+    listeners: Vec<Dns>,
+    member: &Member,
+    settings: &Settings,
+    executor: &Rc<LocalExecutor<'static>>,
+) -> (Api, Vec<Task<()>>) {
+    let cluster = Cluster::new(member);
+    let (handle, requests) = Handle::new();
+    let names = Rc::new(OwnNames::default());
+    let (folder, of_services) = (settings.data_dir.clone(), settings.services.clone());
+    let serving = services::run(cluster.clone(), of_services, folder, requests, names.clone());
+    let mut tasks = vec![executor.spawn(serving)];
+    if settings.services.announces {
+        let cluster = cluster.clone();
+        tasks.push(executor.spawn(async move { services::announce(cluster, &names).await }));
+    }
+    if !listeners.is_empty() {
+        let catalogue = Rc::new(Catalogue::new(cluster.clone()));
+        let following = catalogue.clone();
+        tasks.push(executor.spawn(async move { following.follow().await }));
+        for listener in listeners {
+            let serving = dns::serve(listener, cluster.clone(), catalogue.clone(), executor.clone());
+            tasks.push(executor.spawn(serving));
+        }
+    }
+    (api.with_services(handle), tasks)
+}

@@ -1,0 +1,42 @@
+//! Pings systemd's watchdog as long as the engine, WAL and store threads are making progress.
+
+use std::time::Duration;
+
+use async_io::Timer;
+use solder_node::member::{self, Member};
+
+use super::notify;
+
+/// Returns immediately if no watchdog is configured.
+pub(super) async fn watch(member: Member) {
+    let Some(interval) = notify::watchdog_interval() else { return };
+    loop {
+        Timer::after(interval).await;
+        let pulse = member.pulse();
+        match pulse.engine.max(pulse.log).max(pulse.store) {
+            age if age <= patience(interval) => notify::alive(),
+            age => log::warn!("a thread has shown no sign of life for {} s: {pulse:?}", age.as_secs()),
+        }
+    }
+}
+
+/// How long a thread may show no progress. A worn SD card can stall for seconds, so this is two thirds of the watchdog
+/// timeout, counted from when the thread was last probed.
+fn patience(interval: Duration) -> Duration {
+    interval * 4 / 3 + member::PULSE_EVERY
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_threads_are_well_however_short_the_watchdog() {
+        for seconds in [1, 30] {
+            let interval = Duration::from_secs(seconds) / 2;
+            assert!(patience(interval) > member::PULSE_EVERY);
+        }
+        let (watchdog, interval) = (Duration::from_secs(30), Duration::from_secs(15));
+        assert!(patience(interval) < watchdog, "the unit's");
+    }
+}
