@@ -25,4 +25,5 @@ pub use duration::{HOUR, MILLISECOND, SECOND, duration, whole_seconds, write_dur
 pub use lines::{Line, Lines, text};
 pub use number::{bytes, hexadecimal, switch, whole};
 pub use path::{home, path};
-pub use url::{Url, percent_encode};
+pub use percent::percent_encode;
+pub use url::Url;

@@ -1,27 +1,39 @@
-//! Percent-decodes URL paths and query strings.
+//! Percent-encodes and decodes URL paths and query strings.
+
+use std::borrow::Cow;
+
+use percent_encoding::{
+    AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode_byte, utf8_percent_encode,
+};
+
+/// Everything except the unreserved characters of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The text has an invalid escape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadEscape;
 
-/// Decodes `%41` and nothing else: a path has no other escapes, and `.` and `..` stay as they are.
-pub fn decode_path(path: &str) -> Result<Vec<u8>, BadEscape> {
-    let mut decoded = Vec::with_capacity(path.len());
-    let mut rest = path.as_bytes();
-    while let Some((&byte, after)) = rest.split_first() {
-        rest = after;
-        if byte == b'%' {
-            let [high, low, after @ ..] = rest else { return Err(BadEscape) };
-            decoded.push(hex(*high)? << 4 | hex(*low)?);
-            rest = after;
-        } else {
-            decoded.push(byte);
-        }
-    }
-    Ok(decoded)
+/// Percent-encodes every byte except the unreserved characters of RFC 3986 and the ASCII characters in `kept`.
+pub fn percent_encode(text: &str, kept: &[u8]) -> String {
+    let encoded = utf8_percent_encode(text, ESCAPED).to_string();
+    // The encoder accepts only static sets, so the kept characters are restored afterwards.
+    let restore =
+        |text: String, &byte| text.replace(percent_encode_byte(byte), &char::from(byte).to_string());
+    kept.iter().fold(encoded, restore)
 }
 
-/// `key[=value]` pairs, in order. As in forms, `+` is a space. A key without a value has an empty one.
+/// Decodes `%41` and nothing else: a path has no other escapes, and `.` and `..` stay as they are.
+pub fn decode_path(path: &str) -> Result<Vec<u8>, BadEscape> {
+    // `percent_decode_str` would copy an invalid escape unchanged.
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !path.split('%').skip(1).all(is_escape) {
+        return Err(BadEscape);
+    }
+    Ok(Cow::from(percent_decode_str(path)).into_owned())
+}
+
+/// Decodes a query string into its `key[=value]` pairs, in order.
+/// As in forms, `+` is a space. A key without a value has an empty one.
 pub fn decode_query(query: &str) -> Result<Vec<(String, String)>, BadEscape> {
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     pairs
@@ -34,10 +46,6 @@ pub fn decode_query(query: &str) -> Result<Vec<(String, String)>, BadEscape> {
 
 fn decode_text(text: &str) -> Result<String, BadEscape> {
     String::from_utf8(decode_path(&text.replace('+', " "))?).map_err(|_| BadEscape)
-}
-
-fn hex(digit: u8) -> Result<u8, BadEscape> {
-    char::from(digit).to_digit(16).map(|digit| digit as u8).ok_or(BadEscape)
 }
 
 #[cfg(test)]
@@ -63,6 +71,12 @@ mod tests {
         for (path, expected) in table {
             assert_eq!(decode_path(path).as_deref(), expected.as_deref(), "{path}");
         }
+    }
+
+    #[test]
+    fn only_unreserved_and_kept_characters_stay() {
+        assert_eq!(percent_encode("a-._~/%2F \u{fc}", b""), "a-._~%2F%252F%20%C3%BC");
+        assert_eq!(percent_encode("a-._~/%2F \u{fc}", b"/"), "a-._~/%252F%20%C3%BC");
     }
 
     #[test]

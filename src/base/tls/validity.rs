@@ -9,6 +9,8 @@
 //!
 //! Parsing verifies nothing. Callers must verify the certificate separately.
 
+use jiff::civil::{Date, date};
+
 use super::der::{Der, before_subject};
 
 const UTC_TIME: u8 = 0x17;
@@ -50,23 +52,18 @@ impl Der<'_> {
         let [month @ 1..=12, day @ 1..=31, hour @ 0..24, minute @ 0..60, second @ 0..=60] = pairs[..] else {
             return None;
         };
-        Some(day_number(year, month, day)? * 86_400 + hour * 3600 + minute * 60 + second)
+        // The rest is added to the first of the month, so that a leap second or a surplus day rolls over. `Timestamp`
+        // is not used, because it ends before 9999-12-31, the date of certificates that never expire.
+        let first = Date::new(i16::try_from(year).ok().filter(|year| *year > 0)?, month as i8, 1).ok()?;
+        let month_start_s = first.duration_since(date(1970, 1, 1)).as_secs();
+        let day_start_s = u64::try_from(month_start_s + (day as i64 - 1) * 86_400).unwrap_or(0);
+        Some(day_start_s + hour * 3600 + minute * 60 + second)
     }
 }
 
 fn number(digits: &[u8]) -> Option<u64> {
     let digit = |byte: &u8| byte.is_ascii_digit().then(|| u64::from(byte - b'0'));
     digits.iter().try_fold(0, |number, byte| Some(number * 10 + digit(byte)?))
-}
-
-/// Days since 1970-01-01, 0 before it. Years begin in March here, so that the leap day comes last (Howard Hinnant,
-/// "chrono-compatible low-level date algorithms").
-fn day_number(year: u64, month: u64, day: u64) -> Option<u64> {
-    let year = if month <= 2 { year.checked_sub(1)? } else { year };
-    let (era, of_era) = (year / 400, year % 400);
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let of_era = of_era * 365 + of_era / 4 - of_era / 100 + of_year;
-    Some((era * 146_097 + of_era).saturating_sub(719_468))
 }
 
 #[cfg(test)]
@@ -89,6 +86,9 @@ mod tests {
             (GENERALIZED_TIME, "21000301000000Z", Some(4_107_542_400)),
             (GENERALIZED_TIME, "99991231235959Z", Some(253_402_300_799)),
             (GENERALIZED_TIME, "00000101000000Z", None),
+            (GENERALIZED_TIME, "00010101000000Z", Some(0)),
+            (GENERALIZED_TIME, "99991231235960Z", Some(253_402_300_800)),
+            (UTC_TIME, "000230000000Z", Some(951_868_800)),
             (UTC_TIME, "241301000000Z", None),
             (UTC_TIME, "240132000000Z", None),
             (UTC_TIME, "240101240000Z", None),
