@@ -23,6 +23,8 @@ use std::{collections::VecDeque, env, io, os::unix::net::UnixStream, time::Durat
 use async_io::Async;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 
+use crate::signal::within;
+
 /// The default socket of the system bus. `SOCKET_VARIABLE` overrides it.
 const SOCKET: &str = "/run/dbus/system_bus_socket";
 const SOCKET_VARIABLE: &str = "DBUS_SYSTEM_BUS_ADDRESS";
@@ -119,7 +121,7 @@ impl Bus {
                     return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the bus refuses this user"));
                 }
             }
-            within(ANSWER_MAX, socket.read_exact(&mut byte)).await?;
+            within(ANSWER_MAX, socket.read_exact(&mut byte)).await.ok_or_else(timed_out)??;
             line.push(byte[0]);
             if line.len() > MESSAGE_BYTES_MAX {
                 return Err(invalid("its greeting has no end"));
@@ -165,7 +167,7 @@ impl Bus {
                 }
             }
         };
-        let answer = within(ANSWER_MAX, answer).await?;
+        let answer = within(ANSWER_MAX, answer).await.ok_or_else(timed_out)??;
         if answer.kind == ERROR {
             let text = answer.body().text().unwrap_or_default();
             return Err(Error::Refused { name: answer.error, text });
@@ -202,9 +204,8 @@ impl Bus {
     }
 }
 
-async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no answer for {} s", limit.as_secs()));
-    crate::signal::within(limit, work).await.ok_or_else(late)?
+fn timed_out() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("no answer for {} s", ANSWER_MAX.as_secs()))
 }
 
 fn of_bus(name: &str) -> Method<'_> {

@@ -2,18 +2,18 @@
 
 use solder_base::types::Bytes;
 
-use super::{Client, ClientError, KeepAlive, Leaders, Stream, Turn, Watch};
+use super::{Client, KeepAlive, Leaders, Stream, Turn, Watch, error::Result};
 use crate::rpc::{self, Call, StreamCall};
 
-type Reply<T> = Result<T, ClientError>;
-type Answer<C> = Reply<<C as Call>::Response>;
+/// The result of the call whose request type is `C`.
+type CallResult<C> = Result<<C as Call>::Response>;
 
 /// Generates `Client` methods. With `(request)` each takes a request. `()` is for requests without fields.
 macro_rules! methods {
     ((request) $($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
         impl Client {
             $($(#[$doc])*
-            pub async fn $name(&self, request: &rpc::$Request) -> Answer<rpc::$Request> {
+            pub async fn $name(&self, request: &rpc::$Request) -> CallResult<rpc::$Request> {
                 self.call(request).await
             })*
         }
@@ -21,7 +21,7 @@ macro_rules! methods {
     (() $($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
         impl Client {
             $($(#[$doc])*
-            pub async fn $name(&self) -> Answer<rpc::$Request> {
+            pub async fn $name(&self) -> CallResult<rpc::$Request> {
                 self.call(&rpc::$Request::default()).await
             })*
         }
@@ -100,7 +100,7 @@ impl Client {
     }
 
     /// Grants a dedicated lease, and returns a `Turn` with which to queue for a lock or an election.
-    pub async fn turn(&self, name: &[u8], value: Bytes, ttl_s: i64) -> Reply<Turn<'_>> {
+    pub async fn turn(&self, name: &[u8], value: Bytes, ttl_s: i64) -> Result<Turn<'_>> {
         Turn::new(self, name, value, ttl_s).await
     }
 
@@ -110,17 +110,17 @@ impl Client {
     }
 
     /// Makes the member with this ID generate a new key. Solder extension.
-    pub async fn member_renew_key_of(&self, id: u64) -> Answer<rpc::MemberRenewKeyOfRequest> {
+    pub async fn member_renew_key_of(&self, id: u64) -> CallResult<rpc::MemberRenewKeyOfRequest> {
         self.call(&rpc::MemberRenewKeyOfRequest { id }).await
     }
 
     /// Streams a snapshot as `SnapshotResponse` messages. The last one holds the SHA-256 of the preceding data.
-    pub async fn snapshot(&self) -> Reply<Stream> {
+    pub async fn snapshot(&self) -> Result<Stream> {
         self.snapshot_with_invitations(b"").await
     }
 
     /// Like `snapshot`, but includes the cluster's invitations. `authority` proves that the caller has the CA key.
-    pub async fn snapshot_with_invitations(&self, authority: &[u8]) -> Reply<Stream> {
+    pub async fn snapshot_with_invitations(&self, authority: &[u8]) -> Result<Stream> {
         let request = rpc::FullSnapshotRequest { authority: authority.into() };
         self.stream(rpc::FullSnapshotRequest::TARGET.path, &rpc::encode(&request)).await
     }
@@ -128,21 +128,21 @@ impl Client {
 
 /// These methods keep the message types of older versions. New fields would break programs that name every field.
 impl Client {
-    pub async fn member_list(&self, request: &rpc::MemberListRequest) -> Reply<rpc::MemberListResponse> {
+    pub async fn member_list(&self, request: &rpc::MemberListRequest) -> Result<rpc::MemberListResponse> {
         self.ask(rpc::MemberListRequest::TARGET, request).await
     }
 
     pub async fn member_remove(
         &self,
         request: &rpc::MemberRemoveRequest,
-    ) -> Reply<rpc::MemberRemoveResponse> {
+    ) -> Result<rpc::MemberRemoveResponse> {
         self.ask(rpc::MemberEndRequest::TARGET, request).await
     }
 
     pub async fn access_revoke(
         &self,
         request: &rpc::AccessRevokeRequest,
-    ) -> Reply<rpc::AccessRevokeResponse> {
+    ) -> Result<rpc::AccessRevokeResponse> {
         self.ask(rpc::AccessEndRequest::TARGET, request).await
     }
 }

@@ -3,17 +3,20 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
-    future::Future,
     time::{Duration, Instant},
 };
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
-use solder_base::types::{AuthError, Error, explained};
+use solder_base::{
+    signal,
+    types::{AuthError, Error, explained},
+};
 
 use super::{
     ClientError, Endpoint, Keepalive, Stream,
     connection::{Connection, JSON, Request},
+    error::Result,
 };
 use crate::rpc::{self, Call, Failure, Kind, Message, Target, Value};
 
@@ -126,7 +129,7 @@ impl Client {
     }
 
     /// Sends any non-streaming request, and returns its response.
-    pub async fn call<C: Call>(&self, request: &C) -> Result<C::Response, ClientError> {
+    pub async fn call<C: Call>(&self, request: &C) -> Result<C::Response> {
         self.ask(C::TARGET, request).await
     }
 
@@ -134,7 +137,7 @@ impl Client {
         &self,
         Target { path, kind, .. }: Target,
         message: &impl Value,
-    ) -> Result<A, ClientError> {
+    ) -> Result<A> {
         let (body, time) = (rpc::encode(message), self.options.command_timeout);
         let headers: &[_] = if self.wants_leader { &[WANTS_LEADER] } else { &[] };
         let request = Request { method: "POST", path, headers, content_type: JSON, body: &body };
@@ -161,7 +164,7 @@ impl Client {
         kind: Kind,
         time: Duration,
         goes_on: impl Fn(&ClientError) -> bool,
-    ) -> Result<(Connection, u64, Vec<u8>), ClientError> {
+    ) -> Result<(Connection, u64, Vec<u8>)> {
         let (mut asked, mut failed) = (BTreeSet::new(), None);
         loop {
             let mut connection = match self.connect_but(&mut asked).await {
@@ -191,13 +194,13 @@ impl Client {
     }
 
     /// Requests a plain HTTP path from the first reachable endpoint. Never retries, because it may have side effects.
-    pub async fn page(&self, method: &str, path: &str) -> Result<String, ClientError> {
+    pub async fn page(&self, method: &str, path: &str) -> Result<String> {
         self.page_in_turn(method, path, self.options.command_timeout, |_| false).await
     }
 
     /// Like `page`, but fails over if an endpoint has no leader. `time` is the timeout per endpoint. A GET is retried
     /// after any transient error. Other methods are retried only if the server rejected the request as unavailable.
-    pub async fn page_of_led(&self, method: &str, path: &str, time: Duration) -> Result<String, ClientError> {
+    pub async fn page_of_led(&self, method: &str, path: &str, time: Duration) -> Result<String> {
         let goes_on = |error: &ClientError| match error {
             _ if method == "GET" => error.is_transient(),
             // A timeout has the same code, but the request may have taken effect.
@@ -215,33 +218,28 @@ impl Client {
         path: &str,
         time: Duration,
         goes_on: impl Fn(&ClientError) -> bool,
-    ) -> Result<String, ClientError> {
+    ) -> Result<String> {
         let request = Request { method, path, headers: &[], content_type: JSON, body: b"" };
         let (_, _, page) = self.ask_in_turn(&request, Kind::Write, time, goes_on).await?;
         Ok(String::from_utf8_lossy(&page).into_owned())
     }
 
     /// Returns the certificate chain of the first reachable endpoint, in DER.
-    pub async fn certificates(&self) -> Result<Vec<Vec<u8>>, ClientError> {
+    pub async fn certificates(&self) -> Result<Vec<Vec<u8>>> {
         Ok(self.connect().await?.shown())
     }
 
     /// Opens a stream at the first reachable endpoint.
-    pub async fn stream(&self, path: &str, body: &[u8]) -> Result<Stream, ClientError> {
+    pub async fn stream(&self, path: &str, body: &[u8]) -> Result<Stream> {
         self.stream_with(path, &[], body).await
     }
 
     /// Opens a stream that ends when the member loses its leader, so that the caller can fail over.
-    pub async fn led_stream(&self, path: &str, body: &[u8]) -> Result<Stream, ClientError> {
+    pub async fn led_stream(&self, path: &str, body: &[u8]) -> Result<Stream> {
         self.stream_with(path, &[WANTS_LEADER], body).await
     }
 
-    async fn stream_with(
-        &self,
-        path: &str,
-        headers: &[(&str, &str)],
-        body: &[u8],
-    ) -> Result<Stream, ClientError> {
+    async fn stream_with(&self, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<Stream> {
         let mut connection = self.connect().await?;
         let request = Request { method: "POST", path, headers, content_type: JSON, body };
         // No timeout here: etcd sends the response head with the first message, which may take a long time.
@@ -252,7 +250,9 @@ impl Client {
         }
         let received = Cell::new(0);
         let read = read_body(&mut connection, self.options.answer_bytes_max, Kind::Read, &received);
-        let body = within(self.options.command_timeout, read).await?;
+        let body = signal::within(self.options.command_timeout, read)
+            .await
+            .ok_or(ClientError::DeadlineExceeded)??;
         Err(refusal(status, connection.retry_after_s, &body))
     }
 
@@ -262,7 +262,7 @@ impl Client {
         request: &Request<'_>,
         kind: Kind,
         received: &Cell<usize>,
-    ) -> Result<Vec<u8>, ClientError> {
+    ) -> Result<Vec<u8>> {
         let status = connection.ask(request).await.map_err(|error| broken(connection, &error, kind))?;
         let answer = read_body(connection, self.options.answer_bytes_max, kind, received).await?;
         match status {
@@ -272,12 +272,12 @@ impl Client {
     }
 
     /// The idle connection if it can still be used, or a new one to the first endpoint that accepts it.
-    async fn connect(&self) -> Result<Connection, ClientError> {
+    async fn connect(&self) -> Result<Connection> {
         self.connect_but(&mut BTreeSet::new()).await
     }
 
     /// Like `connect`, but skips the endpoints in `asked` and adds those it tries. A call thus tries each only once.
-    async fn connect_but(&self, asked: &mut BTreeSet<usize>) -> Result<Connection, ClientError> {
+    async fn connect_but(&self, asked: &mut BTreeSet<usize>) -> Result<Connection> {
         let idle = self.state.borrow_mut().idle.take();
         let first = self.state.borrow().current;
         if let Some(connection) = idle.and_then(|mut idle| idle.is_fresh().then_some(idle)) {
@@ -318,7 +318,7 @@ async fn read_body(
     bytes_max: usize,
     kind: Kind,
     received: &Cell<usize>,
-) -> Result<Vec<u8>, ClientError> {
+) -> Result<Vec<u8>> {
     let mut body = Vec::new();
     while connection.body(&mut body).await.map_err(|error| broken(connection, &error, kind))? {
         received.set(body.len());
@@ -329,11 +329,9 @@ async fn read_body(
     Ok(body)
 }
 
-pub async fn within<T>(
-    time: Duration,
-    work: impl Future<Output = Result<T, ClientError>>,
-) -> Result<T, ClientError> {
-    solder_base::signal::within(time, work).await.ok_or(ClientError::DeadlineExceeded)?
+/// Like `signal::within`, but reports a timeout as `DeadlineExceeded`. Only `solder mirror` uses it.
+pub async fn within<T>(time: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    signal::within(time, work).await.ok_or(ClientError::DeadlineExceeded)?
 }
 
 fn broken(connection: &Connection, error: &std::io::Error, kind: Kind) -> ClientError {

@@ -26,6 +26,8 @@ pub enum ClientError {
     TooLarge { bytes_max: usize },
 }
 
+pub(super) type Result<T, E = ClientError> = std::result::Result<T, E>;
+
 const OUTCOME_UNKNOWN: &str = ": whether the request took effect is not known";
 
 fn list_attempts(attempts: &[(String, String)]) -> String {

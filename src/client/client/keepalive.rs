@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_base::signal::within;
 
-use super::{Client, ClientError, core::within};
+use super::{Client, ClientError};
 use crate::rpc::{self, LeaseKeepAliveRequest, LeaseKeepAliveResponse, StreamCall};
 
 /// A lease is renewed after a third of its TTL, as in etcd's client.
@@ -43,7 +44,10 @@ impl<'a> KeepAlive<'a> {
         }
         loop {
             let (asked, moves) = (Instant::now(), self.client.moves());
-            match within(self.patience(asked), self.once()).await {
+            match within(self.patience(asked), self.once())
+                .await
+                .unwrap_or(Err(ClientError::DeadlineExceeded))
+            {
                 Ok(response) if response.ttl <= 0 => return Ok(None),
                 Ok(response) => {
                     let ttl = Duration::from_secs(response.ttl.unsigned_abs());
@@ -79,6 +83,6 @@ impl<'a> KeepAlive<'a> {
             stream.next_of_endless("it did not answer").await
         };
         let timeout = self.client.options().command_timeout + self.client.options().dial_timeout;
-        within(timeout, exchange).await
+        within(timeout, exchange).await.ok_or(ClientError::DeadlineExceeded)?
     }
 }

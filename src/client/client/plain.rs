@@ -3,6 +3,8 @@
 
 use std::{io, time::Duration};
 
+use solder_base::signal::within;
+
 use super::{
     Endpoint, Keepalive,
     connection::{Connection, Request},
@@ -46,14 +48,14 @@ pub async fn ask_plain(
         }
         Ok(PlainAnswer { status, body })
     });
-    answered.await.map_err(|error| format!("{endpoint}: {error}"))
+    describe_error(answered.await, timeout).map_err(|error| format!("{endpoint}: {error}"))
 }
 
 /// Sends a GET and returns the status code. Does not follow redirects or read the body.
 pub async fn ask_status(endpoint: &Endpoint, path: &str, timeout: Duration) -> Result<u16, String> {
     let headers = &[("Connection", "close")];
     let asked = Request { method: "GET", path, headers, content_type: "", body: b"" };
-    within(timeout, async { Ok(ask(endpoint, &asked, timeout).await?.0) }).await
+    describe_error(within(timeout, ask(endpoint, &asked, timeout)).await, timeout).map(|(status, _)| status)
 }
 
 async fn ask(endpoint: &Endpoint, request: &Request<'_>, timeout: Duration) -> io::Result<(u16, Connection)> {
@@ -62,9 +64,7 @@ async fn ask(endpoint: &Endpoint, request: &Request<'_>, timeout: Duration) -> i
     Ok((connection.ask(request).await?, connection))
 }
 
-async fn within<T>(timeout: Duration, work: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-    let done = solder_base::signal::within(timeout, work)
-        .await
-        .ok_or_else(|| format!("no answer in {timeout:?}"))?;
-    done.map_err(|error| reason(&error))
+/// Turns an I/O error, or a timeout (`None`), into an error message.
+fn describe_error<T>(result: Option<io::Result<T>>, timeout: Duration) -> Result<T, String> {
+    result.ok_or_else(|| format!("no answer in {timeout:?}"))?.map_err(|error| reason(&error))
 }

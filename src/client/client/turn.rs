@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future::or;
 use solder_base::{
-    signal::{Signal, returning},
+    signal::{Signal, returning, within},
     types::{Bytes, KeyRange},
 };
 
-use super::{Client, ClientError, KeepAlive, core::within};
+use super::{Client, ClientError, KeepAlive};
 use crate::rpc::{
     Compare, CompareOperand, CompareResult, CompareTarget, EventType, FilterType, KeyValue,
     LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseOp,
@@ -179,7 +179,7 @@ impl<'a> Turn<'a> {
 
     /// Revokes the lease, which deletes the key. Retries for at most one TTL, after which the lease expires anyway.
     pub async fn end(&self) -> Result<(), ClientError> {
-        within(self.ttl, self.revoke()).await
+        within(self.ttl, self.revoke()).await.ok_or(ClientError::DeadlineExceeded)?
     }
 
     async fn revoke(&self) -> Result<(), ClientError> {
