@@ -2,11 +2,15 @@
 //!
 //! [`client`] makes the requests, and [`rpc`] defines their messages.
 
-// Must come first, because `client` uses its macros.
-#[macro_use]
+pub mod client;
 pub mod rpc;
 
-pub mod client;
+/// The shared types that appear in the signatures of [`client`] and [`rpc`].
+pub mod types {
+    pub use solder_base::types::{Bytes, NodeId};
+}
 
-// The types that appear in the signatures of `client` and `rpc`.
-pub use solder_base::{tls, types};
+/// The TLS types that [`client::Security::new`] takes.
+pub mod tls {
+    pub use solder_base::tls::{ClientCertificate, Trust};
+}

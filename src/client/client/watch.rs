@@ -175,6 +175,7 @@ impl<'a> Watch<'a> {
 
 /// A fingerprint of the history that a client has seen, used to detect a restored or replaced cluster.
 #[derive(Default)]
+#[non_exhaustive]
 pub struct Seen {
     /// 0 until the first response header has been seen.
     cluster_id: u64,

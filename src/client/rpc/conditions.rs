@@ -15,6 +15,7 @@ calls! {
 
 message! {
     /// Asks a member for the conditions that it knows of locally. It responds immediately, with or without a leader.
+    #[non_exhaustive]
     pub struct ConditionsRequest {}
 
     #[non_exhaustive]
@@ -43,6 +44,7 @@ message! {
 
 /// A kind of condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Code {
     name: &'static str,
     severity: &'static str,

@@ -21,9 +21,9 @@
 //!
 //! This module only encodes and decodes. It does no I/O, and does not interpret messages or define the store's errors.
 
-// Visible to the crate, because other modules use its macros to declare their own messages.
+// These two come first, because the other modules use their macros.
 #[macro_use]
-pub(crate) mod message;
+mod message;
 #[macro_use]
 mod call;
 
