@@ -125,24 +125,3 @@ impl Client {
         self.stream(rpc::FullSnapshotRequest::TARGET.path, &rpc::encode(&request)).await
     }
 }
-
-/// These methods keep the message types of older versions. New fields would break programs that name every field.
-impl Client {
-    pub async fn member_list(&self, request: &rpc::MemberListRequest) -> Result<rpc::MemberListResponse> {
-        self.ask(rpc::MemberListRequest::TARGET, request).await
-    }
-
-    pub async fn member_remove(
-        &self,
-        request: &rpc::MemberRemoveRequest,
-    ) -> Result<rpc::MemberRemoveResponse> {
-        self.ask(rpc::MemberEndRequest::TARGET, request).await
-    }
-
-    pub async fn access_revoke(
-        &self,
-        request: &rpc::AccessRevokeRequest,
-    ) -> Result<rpc::AccessRevokeResponse> {
-        self.ask(rpc::AccessEndRequest::TARGET, request).await
-    }
-}

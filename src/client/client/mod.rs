@@ -18,6 +18,7 @@
 
 mod body;
 mod calls;
+mod compat;
 mod connection;
 mod core;
 mod endpoint;

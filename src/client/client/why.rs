@@ -7,8 +7,7 @@ use solder_base::signal::join_all;
 
 use super::{Client, ClientError, Endpoint, Options};
 use crate::rpc::{
-    Condition, ConditionsRequest, MemberListRequest, MemberListResponse,
-    conditions::{BOARD_OFFLINE, NO_LEADER},
+    Condition, ConditionsRequest, MemberListRequest, MemberListResponse, conditions::BOARD_OFFLINE,
 };
 
 /// An endpoint, and its response.
@@ -35,19 +34,13 @@ impl Client {
         }
     }
 
-    /// Returns the conditions that the first reachable member knows of. For older versions and etcd, derives them from
-    /// the status.
+    /// Returns the conditions that the first reachable member knows of. For etcd and for Solder 0.2.0 or earlier,
+    /// derives them from the status.
     pub async fn conditions(&self) -> Result<Vec<Condition>, ClientError> {
-        let status = match self.call(&ConditionsRequest {}).await {
-            Err(ClientError::Refused { .. }) => self.status().await?,
-            response => return Ok(response?.conditions),
-        };
-        let mut conditions: Vec<_> = status.notes.iter().map(|note| Condition::from_note(note)).collect();
-        if status.leader == 0 && !conditions.iter().any(Condition::blocks_writes) {
-            conditions
-                .push(NO_LEADER.with("no leader", "a majority of the voters must run and reach each other"));
+        match self.call(&ConditionsRequest {}).await {
+            Err(ClientError::Refused { .. }) => self.conditions_from_status().await,
+            response => Ok(response?.conditions),
         }
-        Ok(conditions)
     }
 
     /// Asks all endpoints, and returns one line that says why the cluster cannot respond. `None`: no problem is known.

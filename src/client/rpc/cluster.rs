@@ -74,7 +74,7 @@ message! {
         members: Vec<Member> = 2,
         /// The invitations with which the removed board could join again. If `stolen` was set, they are now revoked.
         invitations: Vec<String> = 1001,
-        /// True if the server acted on `stolen`. Older versions ignore that field.
+        /// True if the server acted on `stolen`. Version 0.1 ignores that field.
         is_shut_out: bool = 1002 "isShutOut",
         /// The access tokens whose clients trust the CA that is being replaced.
         accesses: Vec<String> = 1003,
@@ -166,7 +166,7 @@ message! {
 
     pub struct ClusterPositionsResponse {
         header: Option<ResponseHeader> = 1,
-        /// Every member except the leader. Empty if there is no leader, or if the leader runs an older version.
+        /// Every member except the leader. Empty if there is no leader, or if the leader runs version 0.1.
         positions: Vec<MemberPosition> = 2,
     }
 

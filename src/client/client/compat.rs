@@ -1,0 +1,36 @@
+//! Client methods for programs that were written for version 0.1, and for servers of version 0.2.0 or earlier.
+
+use super::{Client, error::Result};
+use crate::rpc::{self, Call, Condition, conditions::NO_LEADER};
+
+/// These methods keep the message types of version 0.1. New fields would break programs that name every field.
+impl Client {
+    pub async fn member_list(&self, request: &rpc::MemberListRequest) -> Result<rpc::MemberListResponse> {
+        self.ask(rpc::MemberListRequest::TARGET, request).await
+    }
+
+    pub async fn member_remove(
+        &self,
+        request: &rpc::MemberRemoveRequest,
+    ) -> Result<rpc::MemberRemoveResponse> {
+        self.ask(rpc::MemberEndRequest::TARGET, request).await
+    }
+
+    pub async fn access_revoke(
+        &self,
+        request: &rpc::AccessRevokeRequest,
+    ) -> Result<rpc::AccessRevokeResponse> {
+        self.ask(rpc::AccessEndRequest::TARGET, request).await
+    }
+
+    /// Derives the conditions from the status, for etcd and for Solder 0.2.0 or earlier, which lack the conditions call.
+    pub(super) async fn conditions_from_status(&self) -> Result<Vec<Condition>> {
+        let status = self.status().await?;
+        let mut conditions: Vec<_> = status.notes.iter().map(|note| Condition::from_note(note)).collect();
+        if status.leader == 0 && !conditions.iter().any(Condition::blocks_writes) {
+            conditions
+                .push(NO_LEADER.with("no leader", "a majority of the voters must run and reach each other"));
+        }
+        Ok(conditions)
+    }
+}
