@@ -15,10 +15,11 @@ use rustix::net::sockopt;
 use solder_base::signal::within;
 
 use super::{
-    Endpoint, Security,
+    ClientError, Endpoint, Security,
     body::{Framing, Piece},
     wire::Wire,
 };
+use crate::rpc::Kind;
 
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 const HEADERS_MAX: usize = 64;
@@ -36,7 +37,7 @@ pub struct Keepalive {
 /// The content type of the v3 API.
 pub(super) const JSON: &str = "application/json";
 
-/// A request.
+/// An HTTP request. An empty `content_type` means that it has no body.
 pub(super) struct Request<'a> {
     pub(super) method: &'a str,
     pub(super) path: &'a str,
@@ -109,6 +110,11 @@ impl Connection {
     /// The certificate chain that the server presented, in DER.
     pub(super) fn shown(&self) -> Vec<Vec<u8>> {
         self.wire.shown()
+    }
+
+    /// The error for a failure of this connection. If `kind` is `Write`, it says that the outcome is unknown.
+    pub(super) fn broken(&self, what: String, kind: Kind) -> ClientError {
+        ClientError::Broken { endpoint: self.endpoint.to_string(), what, unknown: kind == Kind::Write }
     }
 
     /// Sends a request and reads the head of its response.

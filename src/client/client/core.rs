@@ -20,6 +20,7 @@ use super::{
 };
 use crate::rpc::{self, Call, Failure, Kind, Message, Target, Value};
 
+/// The endpoints, timeouts and limits of a `Client`.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Must not be empty.
@@ -147,7 +148,8 @@ impl Client {
             error => kind == Kind::Read && error.is_transient(),
         };
         let (connection, moves, answer) = self.ask_in_turn(&request, kind, time, goes_on).await?;
-        let decoded = rpc::decode(&answer).map_err(|error| not_understood(&connection, &error));
+        let decoded = rpc::decode(&answer)
+            .map_err(|error| connection.broken(format!("its answer is not understood: {error}"), Kind::Read));
         // Keep the connection for the next call, unless the client has failed over in the meantime.
         let mut state = self.state.borrow_mut();
         if state.moves == moves {
@@ -244,7 +246,7 @@ impl Client {
         let request = Request { method: "POST", path, headers, content_type: JSON, body };
         // No timeout here: etcd sends the response head with the first message, which may take a long time.
         let status =
-            connection.ask(&request).await.map_err(|error| broken(&connection, &error, Kind::Read))?;
+            connection.ask(&request).await.map_err(|error| connection.broken(reason(&error), Kind::Read))?;
         if status == 200 {
             return Ok(Stream::new(connection, self.options.answer_bytes_max));
         }
@@ -263,7 +265,8 @@ impl Client {
         kind: Kind,
         received: &Cell<usize>,
     ) -> Result<Vec<u8>> {
-        let status = connection.ask(request).await.map_err(|error| broken(connection, &error, kind))?;
+        let status =
+            connection.ask(request).await.map_err(|error| connection.broken(reason(&error), kind))?;
         let answer = read_body(connection, self.options.answer_bytes_max, kind, received).await?;
         match status {
             200 => Ok(answer),
@@ -320,7 +323,7 @@ async fn read_body(
     received: &Cell<usize>,
 ) -> Result<Vec<u8>> {
     let mut body = Vec::new();
-    while connection.body(&mut body).await.map_err(|error| broken(connection, &error, kind))? {
+    while connection.body(&mut body).await.map_err(|error| connection.broken(reason(&error), kind))? {
         received.set(body.len());
         if body.len() > bytes_max {
             return Err(ClientError::TooLarge { bytes_max });
@@ -332,16 +335,6 @@ async fn read_body(
 /// Like `signal::within`, but reports a timeout as `DeadlineExceeded`. Only `solder mirror` uses it.
 pub async fn within<T>(time: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     signal::within(time, work).await.ok_or(ClientError::DeadlineExceeded)?
-}
-
-fn broken(connection: &Connection, error: &std::io::Error, kind: Kind) -> ClientError {
-    let endpoint = connection.endpoint.to_string();
-    ClientError::Broken { endpoint, what: reason(error), unknown: kind == Kind::Write }
-}
-
-fn not_understood(connection: &Connection, error: &rpc::ParseError) -> ClientError {
-    let what = format!("its answer is not understood: {error}");
-    ClientError::Broken { endpoint: connection.endpoint.to_string(), what, unknown: false }
 }
 
 /// Converts an error response to a `ClientError`. Includes the server's message and retry delay, if present.

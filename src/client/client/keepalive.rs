@@ -12,6 +12,7 @@ use crate::rpc::{self, LeaseKeepAliveRequest, LeaseKeepAliveResponse, StreamCall
 const THIRDS: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// Keeps one lease alive for as long as `next` is called in a loop.
 pub struct KeepAlive<'a> {
     client: &'a Client,
     lease: i64,

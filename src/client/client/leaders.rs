@@ -11,6 +11,7 @@ use crate::rpc::{self, LeaderRequest, LeaderResponse, StreamCall};
 /// The delay before trying another endpoint.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// The successive leaders of an election. `Client::leaders` creates it.
 pub struct Leaders<'a> {
     client: &'a Client,
     request: Vec<u8>,

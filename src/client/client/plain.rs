@@ -14,7 +14,7 @@ use super::{
 /// The largest response.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
 
-/// A request.
+/// An HTTP request for `ask_plain`.
 #[derive(Clone, Copy, Debug)]
 pub struct PlainRequest<'a> {
     pub method: &'a str,
@@ -23,6 +23,7 @@ pub struct PlainRequest<'a> {
     pub body: &'a str,
 }
 
+/// The response to a `PlainRequest`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlainAnswer {
     pub status: u16,

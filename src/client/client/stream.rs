@@ -1,9 +1,7 @@
 //! Reads a streaming response, which has one JSON document per line.
 
-use std::io;
-
 use super::{ClientError, connection::Connection, core::failed};
-use crate::rpc::{self, Message, StreamMessage, Value};
+use crate::rpc::{self, Kind, Message, StreamMessage, Value};
 
 /// An open streaming call. Dropping it ends the call.
 pub struct Stream {
@@ -24,8 +22,7 @@ impl Stream {
     /// The next message; `None` at the end. Cancel-safe.
     pub async fn next<M: Message + Value>(&mut self) -> Result<Option<M>, ClientError> {
         let Some(line) = self.line().await? else { return Ok(None) };
-        let message: StreamMessage<M> =
-            rpc::decode(&line).map_err(|error| self.broken(&error.to_string()))?;
+        let message: StreamMessage<M> = rpc::decode(&line).map_err(|error| self.broken(error))?;
         match message {
             StreamMessage { error: Some(failure), .. } => Err(failed(failure)),
             StreamMessage { result, .. } => Ok(Some(result.unwrap_or_default())),
@@ -58,7 +55,7 @@ impl Stream {
                 return Err(ClientError::TooLarge { bytes_max: self.line_bytes_max });
             }
             let read = self.connection.body(&mut self.rest).await;
-            self.ended = !read.map_err(|error: io::Error| self.broken(&error.to_string()))?;
+            self.ended = !read.map_err(|error| self.broken(error))?;
         }
     }
 
@@ -77,8 +74,7 @@ impl Stream {
         Some(std::mem::replace(&mut self.rest, rest))
     }
 
-    fn broken(&self, what: &str) -> ClientError {
-        let endpoint = self.connection.endpoint.to_string();
-        ClientError::Broken { endpoint, what: what.to_string(), unknown: false }
+    fn broken(&self, what: impl ToString) -> ClientError {
+        self.connection.broken(what.to_string(), Kind::Read)
     }
 }

@@ -1,9 +1,9 @@
-//! The client side of locks and elections: queues a key under a name and waits until it is the oldest (see `recipes`).
+//! The client side of locks and elections: queues a key under a name and waits until it is the oldest.
 //!
 //! ```text
-//!   lease --> key NAME/LEASE --> is there an older key? --no--> the turn has come
+//!   lease --> key NAME/LEASE --> is there an older key? --no--> acquired
 //!                                 ^      | yes
-//!                                 +------+  a watch for its end
+//!                                 +------+  watch it until it is deleted
 //! ```
 //!
 //! Every step can be retried at another endpoint, because the lease preserves the key and its position in the queue.

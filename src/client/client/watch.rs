@@ -25,6 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// etcd's reason when it ends a watch that requires a leader.
 const NO_LEADER: &str = "no leader";
 
+/// A resumable watch. `Client::watch` creates it.
 pub struct Watch<'a> {
     client: &'a Client,
     /// `start_revision` is the next revision that is needed; 0 until that is known.
@@ -185,6 +186,7 @@ pub struct Seen {
 }
 
 impl Seen {
+    /// Records the header and the values of a response.
     pub fn note<'a>(&mut self, header: Option<&ResponseHeader>, values: impl Iterator<Item = &'a KeyValue>) {
         if let Some(header) = header.filter(|header| header.revision > self.revision) {
             (self.cluster_id, self.revision) = (header.cluster_id, header.revision);

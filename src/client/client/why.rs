@@ -68,6 +68,7 @@ impl Client {
     }
 }
 
+/// Summarizes the problems of all endpoints in one line, and suggests a healthy endpoint if there is one.
 fn explain(answers: &[Report]) -> Option<String> {
     let trouble = |(endpoint, answer): &Report| {
         let trouble = match answer {

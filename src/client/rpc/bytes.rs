@@ -8,8 +8,9 @@ use ::base64::{
 use solder_base::types::Bytes;
 
 use super::{
+    Form,
     proto::{Malformed, Wire},
-    scalar::{self, Scalar, scalar_value},
+    scalar::{self, Scalar},
 };
 
 const fn engine(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpose {
@@ -43,7 +44,11 @@ impl Scalar for Bytes {
         decode(engine, bytes)
     }
 
-    const IS_NUMBER: bool = false;
+    fn put_json<F: Form>(&self, out: &mut Vec<u8>) {
+        base64(out, self);
+    }
+
+    const IS_VARINT: bool = false;
 
     fn from_wire(wire: Wire<'_>) -> Result<Bytes, Malformed> {
         Ok(scalar::bytes(wire)?.into())
@@ -63,8 +68,6 @@ fn decode(engine: &GeneralPurpose, text: &[u8]) -> Option<Bytes> {
     }
     engine.decode(text).ok().map(Bytes::from)
 }
-
-scalar_value!(Bytes, |bytes| bytes.is_empty(), |bytes, out, F| base64(out, bytes));
 
 /// Appends `bytes` as a quoted base64 string.
 pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {

@@ -1,4 +1,4 @@
-//! Health as data. `solder status`, the web UI and `/metrics` all render from conditions.
+//! Conditions: structured reports of cluster health. `solder status`, the web UI and `/metrics` all display them.
 //!
 //! Codes are stable, and `docs/troubleshooting.md` has an entry for each. The texts are for people and may change.
 

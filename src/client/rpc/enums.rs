@@ -1,8 +1,9 @@
 //! The enums of the API. In JSON they are written as names, and read as names or numbers.
 
 use super::{
+    Form,
     proto::{Malformed, Wire},
-    scalar::{self, Number, Scalar, scalar_value},
+    scalar::{self, Number, Scalar},
 };
 
 /// Declares API enums. An unknown number is kept as `Unknown`, and the receiver of the message decides what it means.
@@ -38,7 +39,7 @@ macro_rules! enumeration {
                 }
             }
 
-            fn of(number: i32) -> $Name {
+            fn from_i32(number: i32) -> $Name {
                 match number {
                     0 => $Name::$Zero,
                     $($number => $Name::$Variant,)*
@@ -59,23 +60,23 @@ macro_rules! enumeration {
             }
 
             fn from_number(number: Number) -> Option<$Name> {
-                Some($Name::of(i32::from_number(number)?))
+                Some($Name::from_i32(i32::from_number(number)?))
             }
 
-            const IS_NUMBER: bool = true;
+            fn put_json<F: Form>(&self, out: &mut Vec<u8>) {
+                F::named(out, self.name(), self.number());
+            }
+
+            const IS_VARINT: bool = true;
 
             fn from_wire(wire: Wire<'_>) -> Result<$Name, Malformed> {
-                Ok($Name::of(scalar::number(wire)? as i32))
+                Ok($Name::from_i32(scalar::number(wire)? as i32))
             }
 
             fn wire(&self) -> Wire<'_> {
                 Wire::Number(i64::from(self.number()) as u64)
             }
         }
-
-        scalar_value!($Name, |value| *value == $Name::$Zero, |value, out, F| {
-            F::named(out, value.name(), value.number())
-        });
     )*};
 }
 

@@ -4,7 +4,7 @@ use serde::de::MapAccess;
 
 use super::{
     Value,
-    message::{Field, Form, Message, MessageVisitor, Seen},
+    message::{Field, Form, Message, MessageVisitor, SeenFields},
 };
 
 message! {
@@ -30,7 +30,7 @@ impl<M: Message + Value> Message for StreamMessage<M> {
     fn read_member<'de, A: MapAccess<'de>>(
         &mut self,
         name: &str,
-        seen: &mut Seen,
+        seen: &mut SeenFields,
         map: &mut A,
     ) -> Result<bool, A::Error> {
         Ok(self.result.read_named("result", name, seen, map)?
@@ -45,7 +45,7 @@ impl<M: Message + Value> Message for StreamMessage<M> {
 
 impl<M: Message + Value> Value for StreamMessage<M> {
     fn read<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        deserializer.deserialize_any(MessageVisitor::new())
+        deserializer.deserialize_any(MessageVisitor(std::marker::PhantomData))
     }
 
     fn is_absent(&self) -> bool {

@@ -1,5 +1,5 @@
 //! The traits and macros that encode and decode API messages. The `message!` macro takes a struct with numbered fields,
-//! and generates its JSON and protobuf codecs.
+//! and generates its JSON and protobuf codecs. The macros wrap their impls in `const _`, to keep their imports local.
 
 use std::{borrow::Cow, cell::Cell, fmt, marker::PhantomData};
 
@@ -13,13 +13,13 @@ use super::{
     write,
 };
 
-/// An object with named fields.
+/// An API message. Its fields are named "members" in JSON, and numbered "fields" in protobuf.
 pub trait Message: Default {
     /// Reads the JSON value of the field `name`. Returns false, without reading, if there is no such field.
     fn read_member<'de, A: MapAccess<'de>>(
         &mut self,
         name: &str,
-        seen: &mut Seen,
+        seen: &mut SeenFields,
         map: &mut A,
     ) -> Result<bool, A::Error>;
 
@@ -101,7 +101,7 @@ pub(crate) trait Field {
         &mut self,
         proto: &str,
         name: &str,
-        seen: &mut Seen,
+        seen: &mut SeenFields,
         map: &mut A,
     ) -> Result<bool, A::Error>;
 
@@ -117,26 +117,27 @@ pub(crate) trait Field {
 /// Tracks which fields of a JSON object have been read, to detect duplicates. Each name is compared with the fields in
 /// the same order, so a field's position in that order selects its bit.
 #[derive(Default)]
-pub struct Seen {
-    given: u64,
-    asked: u32,
+pub struct SeenFields {
+    read_bits: u64,
+    /// How many fields have been compared with the current name.
+    position: u32,
 }
 
-impl Seen {
+impl SeenFields {
     /// Returns true if `name` matches the proto field name `proto`, either exactly or in lowerCamelCase.
-    pub(super) fn is(&mut self, name: &str, proto: &str) -> bool {
-        self.asked += 1;
-        assert!(self.asked < u64::BITS, "a message with more fields than bits: {proto}");
+    pub(super) fn matches(&mut self, name: &str, proto: &str) -> bool {
+        self.position += 1;
+        assert!(self.position < u64::BITS, "a message with more fields than bits: {proto}");
         same_name(name, proto)
     }
 
-    /// Marks the field from the last call to `is` as read. Fails if it was already read.
-    pub(super) fn take<E: Error>(&mut self, name: &str) -> Result<(), E> {
-        let bit = 1 << self.asked;
-        if self.given & bit != 0 {
+    /// Marks the field from the last call to `matches` as read. Fails if it was already read.
+    pub(super) fn mark_read<E: Error>(&mut self, name: &str) -> Result<(), E> {
+        let bit = 1 << self.position;
+        if self.read_bits & bit != 0 {
             return Err(E::custom(format_args!("duplicate field {name:?}")));
         }
-        self.given |= bit;
+        self.read_bits |= bit;
         Ok(())
     }
 }
@@ -147,13 +148,13 @@ fn same_name(name: &str, proto: &str) -> bool {
 }
 
 fn lower_camel_case(proto: &str) -> impl Iterator<Item = u8> {
-    let mut up = false;
+    let mut upper = false;
     proto.bytes().filter_map(move |byte| match byte {
         b'_' => {
-            up = true;
+            upper = true;
             None
         }
-        _ if std::mem::take(&mut up) => Some(byte.to_ascii_uppercase()),
+        _ if std::mem::take(&mut upper) => Some(byte.to_ascii_uppercase()),
         _ => Some(byte),
     })
 }
@@ -163,14 +164,14 @@ impl<T: Value> Field for T {
         &mut self,
         proto: &str,
         name: &str,
-        seen: &mut Seen,
+        seen: &mut SeenFields,
         map: &mut A,
     ) -> Result<bool, A::Error> {
-        if !seen.is(name, proto) {
+        if !seen.matches(name, proto) {
             return Ok(false);
         }
-        seen.take(name)?;
-        if let Some(value) = map.next_value_seed(Slot::<T>::new())? {
+        seen.mark_read(name)?;
+        if let Some(value) = map.next_value_seed(ValueSeed::<T>(PhantomData))? {
             *self = value;
         }
         Ok(true)
@@ -198,15 +199,9 @@ impl<T: Value> Field for T {
 }
 
 /// Reads a `Value` where serde needs a seed.
-pub(crate) struct Slot<T>(PhantomData<T>);
+pub(crate) struct ValueSeed<T>(pub(crate) PhantomData<T>);
 
-impl<T> Slot<T> {
-    pub(crate) fn new() -> Slot<T> {
-        Slot(PhantomData)
-    }
-}
-
-impl<'de, T: Value> DeserializeSeed<'de> for Slot<T> {
+impl<'de, T: Value> DeserializeSeed<'de> for ValueSeed<T> {
     type Value = Option<T>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<T>, D::Error> {
@@ -322,7 +317,7 @@ impl<'de, T: Value> Visitor<'de> for ListVisitor<T> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = list.next_element_seed(Slot::<T>::new())? {
+        while let Some(item) = list.next_element_seed(ValueSeed::<T>(PhantomData))? {
             count_item().ok_or_else(|| A::Error::custom("too many items"))?;
             items.push(item.ok_or_else(|| A::Error::custom("unexpected token null"))?);
         }
@@ -331,13 +326,7 @@ impl<'de, T: Value> Visitor<'de> for ListVisitor<T> {
 }
 
 /// Reads an object, or null.
-pub(crate) struct MessageVisitor<M>(PhantomData<M>);
-
-impl<M> MessageVisitor<M> {
-    pub(crate) fn new() -> MessageVisitor<M> {
-        MessageVisitor(PhantomData)
-    }
-}
+pub(crate) struct MessageVisitor<M>(pub(crate) PhantomData<M>);
 
 impl<'de, M: Message> Visitor<'de> for MessageVisitor<M> {
     type Value = Option<M>;
@@ -351,9 +340,9 @@ impl<'de, M: Message> Visitor<'de> for MessageVisitor<M> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut message, mut seen) = (M::default(), Seen::default());
-        while let Some(Name(name)) = map.next_key()? {
-            seen.asked = 0;
+        let (mut message, mut seen) = (M::default(), SeenFields::default());
+        while let Some(FieldName(name)) = map.next_key()? {
+            seen.position = 0;
             if !message.read_member(&name, &mut seen, &mut map)? {
                 map.next_value::<IgnoredAny>()?;
             }
@@ -365,45 +354,48 @@ impl<'de, M: Message> Visitor<'de> for MessageVisitor<M> {
 /// A field's name, copied only if it has escapes.
 #[derive(serde::Deserialize)]
 #[serde(transparent)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Makes a type that is a `Message` also a `Value`.
 macro_rules! message_value {
     ($Name:ty) => {
-        impl $crate::rpc::message::Value for $Name {
-            fn read<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-                deserializer.deserialize_any($crate::rpc::message::MessageVisitor::new())
-            }
+        const _: () = {
+            use serde::Deserializer;
+            use $crate::rpc::message::{Form, Message, MessageVisitor, Value};
+            use $crate::rpc::proto::{self, Malformed, Wire, Writer};
 
-            fn is_absent(&self) -> bool {
-                false
-            }
+            impl Value for $Name {
+                fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+                    deserializer.deserialize_any(MessageVisitor(std::marker::PhantomData))
+                }
 
-            fn put<F: $crate::rpc::message::Form>(&self, out: &mut Vec<u8>) {
-                out.push(b'{');
-                $crate::rpc::message::Message::put_members::<F>(self, out);
-                out.push(b'}');
-            }
+                fn is_absent(&self) -> bool {
+                    false
+                }
 
-            fn merge(
-                &mut self,
-                wire: $crate::rpc::proto::Wire<'_>,
-            ) -> Result<(), $crate::rpc::proto::Malformed> {
-                match wire {
-                    $crate::rpc::proto::Wire::Bytes(message) => $crate::rpc::proto::merge(self, message),
-                    $crate::rpc::proto::Wire::Number(_) => Err($crate::rpc::proto::Malformed::WrongType),
+                fn put<F: Form>(&self, out: &mut Vec<u8>) {
+                    out.push(b'{');
+                    Message::put_members::<F>(self, out);
+                    out.push(b'}');
+                }
+
+                fn merge(&mut self, wire: Wire<'_>) -> Result<(), Malformed> {
+                    match wire {
+                        Wire::Bytes(message) => proto::merge(self, message),
+                        Wire::Number(_) => Err(Malformed::WrongType),
+                    }
+                }
+
+                fn put_wire(&self, number: u32, out: &mut Writer) {
+                    out.nested(number, &|out| Message::put_fields(self, out));
                 }
             }
-
-            fn put_wire(&self, number: u32, out: &mut $crate::rpc::proto::Writer) {
-                out.nested(number, &|out| $crate::rpc::message::Message::put_fields(self, out));
-            }
-        }
+        };
     };
 }
 
 /// The name in the proto file: the field's, unless another is given.
-macro_rules! proto {
+macro_rules! proto_name {
     ($field:ident) => {
         stringify!($field)
     };
@@ -422,44 +414,38 @@ macro_rules! message {
     )*) => {$(
         $(#[$doc])*
         #[derive(Clone, Debug, Default, PartialEq)]
-        // Some messages are declared in a private module and used only there.
-        #[allow(unreachable_pub)]
         pub struct $Name { $($(#[$about])* pub $field: $Type,)* }
 
-        impl $crate::rpc::message::Message for $Name {
-            #[allow(unused_variables)]
-            fn read_member<'de, A: serde::de::MapAccess<'de>>(
-                &mut self,
-                name: &str,
-                seen: &mut $crate::rpc::message::Seen,
-                map: &mut A,
-            ) -> Result<bool, A::Error> {
-                Ok(false $(|| $crate::rpc::message::Field::read_named(
-                    &mut self.$field, proto!($field $($proto)?), name, seen, map,
-                )?)*)
-            }
+        #[allow(unused_imports, reason = "a message may have no fields")]
+        const _: () = {
+            use serde::de::MapAccess;
+            use $crate::rpc::message::{Field, Form, Message, SeenFields};
+            use $crate::rpc::proto::{Malformed, Wire, Writer};
 
             #[allow(unused_variables)]
-            fn put_members<F: $crate::rpc::message::Form>(&self, out: &mut Vec<u8>) {
-                $($crate::rpc::message::Field::put_named::<F>(
-                    &self.$field, concat!("\"", proto!($field $($proto)?), "\":"), out,
-                );)*
-            }
+            impl Message for $Name {
+                fn read_member<'de, A: MapAccess<'de>>(
+                    &mut self,
+                    name: &str,
+                    seen: &mut SeenFields,
+                    map: &mut A,
+                ) -> Result<bool, A::Error> {
+                    Ok(false $(|| self.$field.read_named(proto_name!($field $($proto)?), name, seen, map)?)*)
+                }
 
-            #[allow(unused_variables)]
-            fn merge_field(
-                &mut self,
-                number: u32,
-                wire: $crate::rpc::proto::Wire<'_>,
-            ) -> Result<bool, $crate::rpc::proto::Malformed> {
-                Ok(false $(|| $crate::rpc::message::Field::merge_numbered(&mut self.$field, $number, number, wire)?)*)
-            }
+                fn put_members<F: Form>(&self, out: &mut Vec<u8>) {
+                    $(self.$field.put_named::<F>(concat!("\"", proto_name!($field $($proto)?), "\":"), out);)*
+                }
 
-            #[allow(unused_variables)]
-            fn put_fields(&self, out: &mut $crate::rpc::proto::Writer) {
-                $($crate::rpc::message::Field::put_numbered(&self.$field, $number, out);)*
+                fn merge_field(&mut self, number: u32, wire: Wire<'_>) -> Result<bool, Malformed> {
+                    Ok(false $(|| self.$field.merge_numbered($number, number, wire)?)*)
+                }
+
+                fn put_fields(&self, out: &mut Writer) {
+                    $(self.$field.put_numbered($number, out);)*
+                }
             }
-        }
+        };
 
         message_value!($Name);
     )*};
@@ -480,67 +466,68 @@ macro_rules! oneof {
             $($Variant($Type),)*
         }
 
-        impl $crate::rpc::message::Message for $Name {
-            fn read_member<'de, A: serde::de::MapAccess<'de>>(
-                &mut self,
-                name: &str,
-                seen: &mut $crate::rpc::message::Seen,
-                map: &mut A,
-            ) -> Result<bool, A::Error> {
-                use serde::de::Error;
-                $(
-                    if seen.is(name, $proto) {
-                        seen.take(name)?;
-                        let value: Option<$Type> = map.next_value_seed($crate::rpc::message::Slot::new())?;
-                        if let Some(value) = value {
-                            if *self != $Name::None {
-                                let text = format_args!("error parsing {name:?}, its oneof is already set");
-                                return Err(A::Error::custom(text));
+        const _: () = {
+            use serde::de::{Error, MapAccess};
+            use $crate::rpc::message::{Form, Message, SeenFields, ValueSeed, Value};
+            use $crate::rpc::proto::{Malformed, Wire, Writer};
+
+            impl Message for $Name {
+                fn read_member<'de, A: MapAccess<'de>>(
+                    &mut self,
+                    name: &str,
+                    seen: &mut SeenFields,
+                    map: &mut A,
+                ) -> Result<bool, A::Error> {
+                    $(
+                        if seen.matches(name, $proto) {
+                            seen.mark_read(name)?;
+                            let value = map.next_value_seed(ValueSeed::<$Type>(std::marker::PhantomData))?;
+                            if let Some(value) = value {
+                                if *self != $Name::None {
+                                    let text = format!("error parsing {name:?}, its oneof is already set");
+                                    return Err(A::Error::custom(text));
+                                }
+                                *self = $Name::$Variant(value);
                             }
-                            *self = $Name::$Variant(value);
+                            return Ok(true);
                         }
-                        return Ok(true);
+                    )*
+                    Ok(false)
+                }
+
+                fn put_members<F: Form>(&self, out: &mut Vec<u8>) {
+                    match self {
+                        $Name::None => {}
+                        $($Name::$Variant(value) => {
+                            $crate::rpc::write::key(out, concat!("\"", $proto, "\":"));
+                            Value::put::<F>(value, out);
+                        })*
                     }
-                )*
-                Ok(false)
-            }
+                }
 
-            fn put_members<F: $crate::rpc::message::Form>(&self, out: &mut Vec<u8>) {
-                match self {
-                    $Name::None => {}
-                    $($Name::$Variant(value) => {
-                        $crate::rpc::write::key(out, concat!("\"", $proto, "\":"));
-                        $crate::rpc::message::Value::put::<F>(value, out);
-                    })*
+                fn merge_field(&mut self, number: u32, wire: Wire<'_>) -> Result<bool, Malformed> {
+                    match number {
+                        $($number => {
+                            let mut value = match std::mem::take(self) {
+                                $Name::$Variant(value) => value,
+                                _ => <$Type>::default(),
+                            };
+                            Value::merge(&mut value, wire)?;
+                            *self = $Name::$Variant(value);
+                        })*
+                        _ => return Ok(false),
+                    }
+                    Ok(true)
+                }
+
+                fn put_fields(&self, out: &mut Writer) {
+                    match self {
+                        $Name::None => {}
+                        $($Name::$Variant(value) => Value::put_wire(value, $number, out),)*
+                    }
                 }
             }
-
-            fn merge_field(
-                &mut self,
-                number: u32,
-                wire: $crate::rpc::proto::Wire<'_>,
-            ) -> Result<bool, $crate::rpc::proto::Malformed> {
-                match number {
-                    $($number => {
-                        let mut value = match std::mem::take(self) {
-                            $Name::$Variant(value) => value,
-                            _ => <$Type>::default(),
-                        };
-                        $crate::rpc::message::Value::merge(&mut value, wire)?;
-                        *self = $Name::$Variant(value);
-                    })*
-                    _ => return Ok(false),
-                }
-                Ok(true)
-            }
-
-            fn put_fields(&self, out: &mut $crate::rpc::proto::Writer) {
-                match self {
-                    $Name::None => {}
-                    $($Name::$Variant(value) => $crate::rpc::message::Value::put_wire(value, $number, out),)*
-                }
-            }
-        }
+        };
 
         oneof!(@$kind $Name);
     };
@@ -548,33 +535,34 @@ macro_rules! oneof {
         message_value!($Name);
     };
     (@part $Name:ident) => {
-        impl $crate::rpc::message::Field for $Name {
-            fn read_named<'de, A: serde::de::MapAccess<'de>>(
-                &mut self,
-                _: &str,
-                name: &str,
-                seen: &mut $crate::rpc::message::Seen,
-                map: &mut A,
-            ) -> Result<bool, A::Error> {
-                $crate::rpc::message::Message::read_member(self, name, seen, map)
-            }
+        const _: () = {
+            use serde::de::MapAccess;
+            use $crate::rpc::message::{Field, Form, Message, SeenFields};
+            use $crate::rpc::proto::{Malformed, Wire, Writer};
 
-            fn put_named<F: $crate::rpc::message::Form>(&self, _: &str, out: &mut Vec<u8>) {
-                $crate::rpc::message::Message::put_members::<F>(self, out);
-            }
+            impl Field for $Name {
+                fn read_named<'de, A: MapAccess<'de>>(
+                    &mut self,
+                    _: &str,
+                    name: &str,
+                    seen: &mut SeenFields,
+                    map: &mut A,
+                ) -> Result<bool, A::Error> {
+                    Message::read_member(self, name, seen, map)
+                }
 
-            fn merge_numbered(
-                &mut self,
-                _: u32,
-                number: u32,
-                wire: $crate::rpc::proto::Wire<'_>,
-            ) -> Result<bool, $crate::rpc::proto::Malformed> {
-                $crate::rpc::message::Message::merge_field(self, number, wire)
-            }
+                fn put_named<F: Form>(&self, _: &str, out: &mut Vec<u8>) {
+                    Message::put_members::<F>(self, out);
+                }
 
-            fn put_numbered(&self, _: u32, out: &mut $crate::rpc::proto::Writer) {
-                $crate::rpc::message::Message::put_fields(self, out);
+                fn merge_numbered(&mut self, _: u32, number: u32, wire: Wire<'_>) -> Result<bool, Malformed> {
+                    Message::merge_field(self, number, wire)
+                }
+
+                fn put_numbered(&self, _: u32, out: &mut Writer) {
+                    Message::put_fields(self, out);
+                }
             }
-        }
+        };
     };
 }

@@ -1,8 +1,9 @@
 //! Encodes and decodes integer fields in JSON and protobuf.
 
 use super::{
+    Form,
     proto::{Malformed, Wire},
-    scalar::{self, Number, Scalar, scalar_value},
+    scalar::{self, Number, Scalar},
     write,
 };
 
@@ -53,12 +54,13 @@ fn scale(digits: &str, exponent: i32) -> Option<i128> {
 }
 
 /// Converts a float that has no fractional part to an integer.
-fn whole(value: f64) -> Option<i128> {
+fn float_to_integer(value: f64) -> Option<i128> {
     (value.fract() == 0.0 && value.abs() < 1e20).then_some(value as i128)
 }
 
+/// Implements `Scalar` for an integer type. `$write` writes a sign and a magnitude as JSON.
 macro_rules! integer {
-    ($Type:ty, $kind:literal, |$number:ident, $out:ident, $F:ident| $write:expr) => {
+    ($Type:ty, $kind:literal, $write:path) => {
         impl Scalar for $Type {
             const KIND: &'static str = $kind;
 
@@ -70,11 +72,16 @@ macro_rules! integer {
                 match number {
                     Number::Signed(value) => value.try_into().ok(),
                     Number::Unsigned(value) => value.try_into().ok(),
-                    Number::Float(value) => whole(value)?.try_into().ok(),
+                    Number::Float(value) => float_to_integer(value)?.try_into().ok(),
                 }
             }
 
-            const IS_NUMBER: bool = true;
+            fn put_json<F: Form>(&self, out: &mut Vec<u8>) {
+                let number = i128::from(*self);
+                $write(out, number < 0, number.unsigned_abs() as u64);
+            }
+
+            const IS_VARINT: bool = true;
 
             /// A 32-bit field discards the upper bits, as in every protobuf decoder.
             fn from_wire(wire: Wire<'_>) -> Result<$Type, Malformed> {
@@ -86,15 +93,13 @@ macro_rules! integer {
                 Wire::Number(*self as i64 as u64)
             }
         }
-
-        scalar_value!($Type, |number| *number == 0, |$number, $out, $F| $write);
     };
 }
 
-integer!(i64, "int64", |number, out, F| F::wide(out, *number < 0, number.unsigned_abs()));
-integer!(u64, "uint64", |number, out, F| F::wide(out, false, *number));
-integer!(i32, "int32", |number, out, F| write::integer(out, *number < 0, number.unsigned_abs().into()));
-integer!(u32, "uint32", |number, out, F| write::integer(out, false, u64::from(*number)));
+integer!(i64, "int64", F::wide);
+integer!(u64, "uint64", F::wide);
+integer!(i32, "int32", write::integer);
+integer!(u32, "uint32", write::integer);
 
 #[cfg(test)]
 mod tests {

@@ -2,10 +2,10 @@
 
 use std::marker::PhantomData;
 
+use serde::de::DeserializeSeed;
 use serde_json::{Deserializer, error::Category};
 
-use super::{Message, Value, message::Slot};
-use serde::de::DeserializeSeed;
+use super::{Message, Value, message::ValueSeed};
 
 /// Why a document is not a message. The text is close to protobuf-go's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,8 +56,9 @@ impl<'a, M: Message + Value> Documents<'a, M> {
             return Err(ParseError::token(first_token(self.rest)));
         }
         let mut deserializer = Deserializer::from_slice(self.rest);
-        let message =
-            Slot::<M>::new().deserialize(&mut deserializer).map_err(|error| ParseError::of(&error))?;
+        let message = ValueSeed::<M>(PhantomData)
+            .deserialize(&mut deserializer)
+            .map_err(|error| ParseError::of(&error))?;
         self.rest = &self.rest[deserializer.into_iter::<serde::de::IgnoredAny>().byte_offset()..];
         Ok(message.unwrap_or_default())
     }

@@ -2,9 +2,12 @@
 
 use std::{fmt, marker::PhantomData};
 
-use serde::de::{Error, Visitor};
+use serde::de::{Deserializer, Error, Visitor};
 
-use super::proto::{Malformed, Wire};
+use super::{
+    Form, Value,
+    proto::{Malformed, Wire, Writer},
+};
 
 /// A JSON number as serde_json reports it.
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +18,8 @@ pub(super) enum Number {
 }
 
 /// A value that is read from one JSON token. The default `from_` methods reject their kind of token.
-pub(super) trait Scalar: Sized {
+pub(super) trait Scalar: Default + PartialEq {
+    /// The protobuf name of the type, for error messages.
     const KIND: &'static str;
 
     fn from_text(_: &str) -> Option<Self> {
@@ -30,8 +34,10 @@ pub(super) trait Scalar: Sized {
         None
     }
 
+    fn put_json<F: Form>(&self, out: &mut Vec<u8>);
+
     /// True if the protobuf form is a varint.
-    const IS_NUMBER: bool;
+    const IS_VARINT: bool;
 
     fn from_wire(wire: Wire<'_>) -> Result<Self, Malformed>;
 
@@ -54,14 +60,34 @@ pub(super) fn bytes(wire: Wire<'_>) -> Result<&[u8], Malformed> {
     }
 }
 
-pub(super) struct ScalarVisitor<T>(PhantomData<T>);
+impl<T: Scalar> Value for T {
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+        deserializer.deserialize_any(ScalarVisitor(PhantomData))
+    }
 
-impl<T: Scalar> ScalarVisitor<T> {
-    pub(super) fn new() -> ScalarVisitor<T> {
-        ScalarVisitor(PhantomData)
+    fn is_absent(&self) -> bool {
+        *self == T::default()
+    }
+
+    fn put<F: Form>(&self, out: &mut Vec<u8>) {
+        self.put_json::<F>(out);
+    }
+
+    const IS_NUMBER: bool = T::IS_VARINT;
+
+    fn merge(&mut self, wire: Wire<'_>) -> Result<(), Malformed> {
+        *self = T::from_wire(wire)?;
+        Ok(())
+    }
+
+    fn put_wire(&self, number: u32, out: &mut Writer) {
+        out.field(number, self.wire());
     }
 }
 
+struct ScalarVisitor<T>(PhantomData<T>);
+
+/// Returns the converted value, or an error that quotes the JSON token if the conversion failed.
 fn given<T: Scalar, E: Error>(value: Option<T>, token: impl fmt::Debug) -> Result<Option<T>, E> {
     match value {
         Some(value) => Ok(Some(value)),
@@ -101,43 +127,6 @@ impl<T: Scalar> Visitor<'_> for ScalarVisitor<T> {
     }
 }
 
-/// Makes a `Scalar` a `Value`.
-macro_rules! scalar_value {
-    ($Type:ty, |$value:ident| $absent:expr, |$this:ident, $out:ident, $F:ident| $write:expr) => {
-        impl $crate::rpc::Value for $Type {
-            fn read<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-                deserializer.deserialize_any($crate::rpc::scalar::ScalarVisitor::new())
-            }
-
-            fn is_absent(&self) -> bool {
-                let $value = self;
-                $absent
-            }
-
-            fn put<$F: $crate::rpc::message::Form>(&self, $out: &mut Vec<u8>) {
-                let $this = self;
-                $write
-            }
-
-            const IS_NUMBER: bool = <$Type as $crate::rpc::scalar::Scalar>::IS_NUMBER;
-
-            fn merge(
-                &mut self,
-                wire: $crate::rpc::proto::Wire<'_>,
-            ) -> Result<(), $crate::rpc::proto::Malformed> {
-                *self = $crate::rpc::scalar::Scalar::from_wire(wire)?;
-                Ok(())
-            }
-
-            fn put_wire(&self, number: u32, out: &mut $crate::rpc::proto::Writer) {
-                out.field(number, $crate::rpc::scalar::Scalar::wire(self));
-            }
-        }
-    };
-}
-
-pub(super) use scalar_value;
-
 impl Scalar for bool {
     const KIND: &'static str = "bool";
 
@@ -145,7 +134,11 @@ impl Scalar for bool {
         Some(value)
     }
 
-    const IS_NUMBER: bool = true;
+    fn put_json<F: Form>(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(if *self { b"true" } else { b"false" });
+    }
+
+    const IS_VARINT: bool = true;
 
     fn from_wire(wire: Wire<'_>) -> Result<bool, Malformed> {
         Ok(number(wire)? != 0)
@@ -156,10 +149,6 @@ impl Scalar for bool {
     }
 }
 
-scalar_value!(bool, |value| !value, |value, out, F| {
-    out.extend_from_slice(if *value { b"true" } else { b"false" })
-});
-
 impl Scalar for String {
     const KIND: &'static str = "string";
 
@@ -167,7 +156,11 @@ impl Scalar for String {
         Some(text.to_owned())
     }
 
-    const IS_NUMBER: bool = false;
+    fn put_json<F: Form>(&self, out: &mut Vec<u8>) {
+        F::text(out, self);
+    }
+
+    const IS_VARINT: bool = false;
 
     fn from_wire(wire: Wire<'_>) -> Result<String, Malformed> {
         Ok(str::from_utf8(bytes(wire)?).map_err(|_| Malformed::Text)?.to_owned())
@@ -177,5 +170,3 @@ impl Scalar for String {
         self.as_bytes().into()
     }
 }
-
-scalar_value!(String, |text| text.is_empty(), |text, out, F| F::text(out, text));
