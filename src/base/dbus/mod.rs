@@ -77,6 +77,7 @@ impl<'a> Method<'a> {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Message {
     kind: u8,
+    /// In a reply, the serial of its call.
     answers: u32,
     pub path: String,
     pub interface: String,
@@ -315,7 +316,7 @@ fn encode_call(serial: u32, method: Method<'_>, body: &Body) -> Vec<u8> {
     message
 }
 
-/// The first message, and its length. `None`: it is incomplete.
+/// Decodes the first message, and returns it with its length. Returns `None` if it is incomplete.
 fn decode(received: &[u8]) -> io::Result<Option<(Message, usize)>> {
     if received.len() < HEADER_BYTES {
         return Ok(None);

@@ -21,7 +21,7 @@ const IGNORED_BYTES_MAX: u32 = 16 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Hex digits so far.
+    /// Reading the chunk size. Holds the number of hex digits so far.
     Size(u8),
     Extension,
     SizeLf,
@@ -48,7 +48,7 @@ pub struct Chunked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadChunk;
 
-/// The result for a piece of the input.
+/// The result of one call to `decode`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
     /// Bytes of the input that are processed, data included.
@@ -128,7 +128,7 @@ impl Chunked {
         Ok(State::Size(digits + 1))
     }
 
-    /// A byte of an extension or trailer.
+    /// Skips a byte of an extension or trailer, and continues in `state`.
     fn ignore(&mut self, byte: u8, state: State) -> Result<State, BadChunk> {
         self.ignored += 1;
         let is_text = byte == b'\t' || (byte >= b' ' && byte != 0x7f);

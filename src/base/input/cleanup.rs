@@ -1,8 +1,9 @@
-//! Removes what editors, chat programs and shells add around a value.
+//! Cleans up pasted text: removes the quotation marks and invisible characters that editors, chat programs and shells
+//! add around a value.
 
 use std::borrow::Cow;
 
-/// Pairs of marks that programs put in place of `"` and `'`.
+/// Typographic quotation marks: the opening mark, the marks that may close it, and the ASCII mark that they stand for.
 const TYPOGRAPHIC: [(char, &[char], char); 7] = [
     ('“', &['”', '“'], '"'),
     ('„', &['“', '”'], '"'),
@@ -27,7 +28,7 @@ fn is_blank(char: char) -> bool {
     char.is_whitespace() || is_invisible
 }
 
-/// The name of a flag with typographic dashes, as editors and chat programs write them: `prefix` for `—prefix` and `–-prefix`.
+/// Returns the name of a flag whose dashes an editor has replaced: `prefix` for `—prefix` and `–-prefix`.
 pub fn typographic_flag(word: &str) -> Option<&str> {
     let flag = word.trim_start_matches(|char| "-‐‑‒–—―−﹣－".contains(char));
     let dashes = &word[..word.len() - flag.len()];
@@ -53,7 +54,7 @@ pub fn plain_url(text: &str) -> String {
     plain.trim_matches(['.', ',', ';', '(', ')']).to_owned()
 }
 
-/// The items of a list, separated by commas. For items that never begin or end with a quotation mark.
+/// Splits a list at commas. Strips whitespace and quotation marks from each item, and skips empty items.
 pub fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',')
         .map(|item| item.trim_matches(|char| is_blank(char) || is_quote(char)))
@@ -86,7 +87,7 @@ pub fn straight_quotes(line: &str) -> Cow<'_, str> {
     Cow::Owned(plain)
 }
 
-/// The quoted text at the beginning of `rest`, with plain marks, and what follows.
+/// If `rest` starts with quoted text, returns that text with ASCII quotation marks, and the remainder.
 fn quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
     let first = rest.chars().next()?;
     let inner = &rest[first.len_utf8()..];

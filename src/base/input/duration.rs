@@ -1,4 +1,4 @@
-//! Durations: `10`, `10s`, `1m30s`, `10 min`, `1 day`, `500ms`, and as Go and etcd write them.
+//! Parses and formats durations such as `10`, `500ms`, `1m30s`, `10 min` and `1 day`. Go's syntax is a subset.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ pub const MILLISECOND: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
 pub const HOUR: Duration = Duration::from_secs(3600);
 
-/// There are no months and years, because their length varies. Letter case is ignored, so `M` is a minute.
+/// The names of each unit, and its length in nanoseconds. There are no months and years, because their length varies.
+/// Letter case is ignored, so `M` is a minute.
 const NANOS: [(&[&str], u64); 8] = [
     (&["ns", "nsec"], 1),
     (&["us", "µs", "μs", "usec"], 1_000),

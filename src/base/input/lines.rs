@@ -1,7 +1,7 @@
 //! Reads text files as editors on any system save them: in UTF-8 or UTF-16, with or without a byte-order mark, with any
 //! line endings, and with or without a final newline.
 
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Read as _};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Encoding {
@@ -17,7 +17,7 @@ pub struct Lines<R> {
     encoding: Option<Encoding>,
     /// The last line ended with a carriage return; a newline that follows belongs to it.
     after_return: bool,
-    /// The number of the last line, from 1 on.
+    /// The number of the last line that was read. The first line has number 1.
     number: usize,
 }
 
@@ -34,7 +34,7 @@ impl<R: BufRead> Lines<R> {
         Lines { input, encoding: None, after_return: false, number: 0 }
     }
 
-    /// `None`: there are no more lines. Errors: a sentence with the line's number.
+    /// Returns the next line, or `None` at the end of the input. An error message includes the line number.
     #[expect(clippy::should_implement_trait, reason = "after an error there is no next line")]
     pub fn next(&mut self) -> Result<Option<Line>, String> {
         let encoding = match self.encoding {
@@ -108,21 +108,11 @@ impl<R: BufRead> Lines<R> {
     }
 
     fn byte(&mut self) -> io::Result<Option<u8>> {
-        loop {
-            match self.input.fill_buf() {
-                Ok(buffer) => {
-                    let first = buffer.first().copied();
-                    self.input.consume(usize::from(first.is_some()));
-                    return Ok(first);
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
+        (&mut self.input).bytes().next().transpose()
     }
 }
 
-/// A whole file as text whose lines end with `\n`.
+/// Decodes a whole file, and normalizes its line endings to `\n`.
 pub fn text(bytes: &[u8]) -> Result<String, String> {
     let mut lines = Lines::new(bytes);
     let mut text = String::with_capacity(bytes.len());

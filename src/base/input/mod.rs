@@ -1,18 +1,18 @@
 //! Tolerant parsers for values that users type or save in files, with one function for each kind of value.
 //!
 //! ```text
-//!   a flag, a variable, a line of a file, an argument, a query --> bare() --> duration | bytes | whole | switch | path
-//!   a file, standard input --------------------------------------> Lines --> UTF-8 with "\n", whatever it was saved as
+//!   a flag, variable, setting or query --> unquote --> parse_duration | parse_size | parse_integer | parse_bool
+//!   a file or standard input -----------> LineReader --> UTF-8 with "\n", whatever it was saved as
 //! ```
 //!
 //! - Letter case, surrounding whitespace and surrounding quotation marks are ignored.
 //! - An ambiguous value is rejected, with an example of a valid one. Nothing is guessed.
 //! - An error is a sentence that quotes the value. The caller adds where the value came from.
 //!
-//! The settings and their ranges are defined elsewhere.
+//! `chunked` and `percent` are strict decoders for HTTP, shared by the server and the client.
 
-mod bare;
 pub mod chunked;
+mod cleanup;
 mod duration;
 mod lines;
 mod number;
@@ -20,7 +20,7 @@ mod path;
 pub mod percent;
 mod url;
 
-pub use bare::{bare, items, plain_url, straight_quotes, typographic_flag, words};
+pub use cleanup::{bare, items, plain_url, straight_quotes, typographic_flag, words};
 pub use duration::{HOUR, MILLISECOND, SECOND, duration, whole_seconds, write_duration};
 pub use lines::{Line, Lines, text};
 pub use number::{bytes, hexadecimal, switch, whole};

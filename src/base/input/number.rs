@@ -36,7 +36,7 @@ pub fn hexadecimal(given: &str) -> &str {
     text.strip_prefix("0x").or(text.strip_prefix("0X")).unwrap_or(text)
 }
 
-/// A number of bytes: `4096`, `64MB`, `1.5 GiB`. Units are powers of 1024.
+/// Parses a size in bytes: `4096`, `64MB`, `1.5 GiB`. Units are powers of 1024.
 pub fn bytes(given: &str) -> Result<i64, String> {
     const RIGHT: &str = "write for example 64MB or 1.5GB";
     let text = bare(given);
@@ -57,7 +57,7 @@ pub fn bytes(given: &str) -> Result<i64, String> {
     bytes.ok_or_else(|| format!("{text:?} is more bytes than there can be: {RIGHT}"))
 }
 
-/// `true`, `yes`, `on`, `1`, their opposites, and their first letters, as Go and systemd accept them.
+/// Parses `true`, `yes`, `on`, `1`, their opposites, and their first letters, as Go and systemd accept them.
 pub fn switch(given: &str) -> Option<bool> {
     match bare(given).to_ascii_lowercase().as_str() {
         "1" | "t" | "true" | "y" | "yes" | "on" => Some(true),

@@ -10,6 +10,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(30), Duration::from_se
 #[derive(Clone, Debug)]
 pub struct Reminder<What> {
     first: Duration,
+    /// The reason that was logged last, and how long the wait had lasted then.
     told: Option<(What, Duration)>,
     pause: Duration,
 }

@@ -12,12 +12,12 @@ pub(super) fn write(text: &mut String, now: SystemTime) {
     let _ = write!(text, "{}.{:03}Z", date_and_time(since.as_secs()), since.subsec_millis());
 }
 
-/// Whole seconds since 1970, formatted as in the log.
+/// Formats a Unix time in seconds: `2026-05-01T06:07:08Z`.
 pub fn utc(seconds: u64) -> String {
     format!("{}Z", date_and_time(seconds))
 }
 
-/// Clocks that show an earlier time have not been set.
+/// 2025-01-01. A clock that shows an earlier time has not been set.
 const SET_CLOCK_S: u64 = 1_735_689_600;
 
 /// Seconds since 1970. `None`: the clock has not been set yet.

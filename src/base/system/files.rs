@@ -9,7 +9,7 @@ use std::{
 
 const OTHERS: u32 = 0o077;
 
-/// Removes other users' permissions from a file or directory that an older version left readable. Failure is only
+/// Removes other users' permissions from a file or directory that a version before 0.1 left readable. Failure is only
 /// logged: another user may own the path, or the file system may have no permissions.
 pub fn owner_only(path: &Path) {
     let Ok(found) = fs::metadata(path) else { return };

@@ -1,4 +1,4 @@
-//! Priorities of threads.
+//! Lowers the scheduling priority of background threads.
 
 /// Lowers the calling thread's priority, so that long CPU or disk work on it delays requests less.
 ///

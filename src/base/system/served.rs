@@ -52,6 +52,7 @@ pub fn find() -> Vec<SocketAddr> {
     listed(&fs::read_to_string(SOCKETS).unwrap_or_default())
 }
 
+/// Extracts the announced addresses from the contents of `/proc/net/unix`.
 fn listed(table: &str) -> Vec<SocketAddr> {
     let name = |line: &str| {
         line.split_ascii_whitespace().nth(7)?.strip_prefix('@')?.strip_prefix(PREFIX)?.parse().ok()

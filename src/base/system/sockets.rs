@@ -33,6 +33,7 @@ pub fn listen_early(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
+/// Binds with `IP_FREEBIND`, which allows addresses that no interface has.
 fn ahead(address: SocketAddr) -> io::Result<TcpListener> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
@@ -46,6 +47,7 @@ fn ahead(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(TcpListener::from(socket))
 }
 
+/// Binds all IPv6 and IPv4 addresses with one socket. Falls back to IPv4 alone.
 fn everywhere(port: u16) -> io::Result<TcpListener> {
     let only_v4 = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
     let socket = match socket_with(AddressFamily::INET6, SocketType::STREAM, SocketFlags::CLOEXEC, None) {

@@ -1,4 +1,4 @@
-//! Properties of the file system under a directory.
+//! Detects file systems that put data at risk (in memory, FAT, network), and controls copy-on-write on btrfs.
 
 use std::{
     fs::{self, File},
@@ -13,7 +13,7 @@ use rustix::{
     system::sysinfo,
 };
 
-/// `linux/magic.h`.
+/// File system types, from `linux/magic.h`.
 const TMPFS: u32 = 0x0102_1994;
 const RAMFS: u32 = 0x8584_58f6;
 const OVERLAYFS: u32 = 0x794c_7630;
@@ -82,7 +82,7 @@ fn memory_bytes() -> u64 {
     (memory.totalram as u64 + memory.totalswap as u64).saturating_mul(u64::from(memory.mem_unit.max(1)))
 }
 
-/// `struct fiemap` without room for extents: the kernel then only counts them.
+/// `struct fiemap` without space for extents: the kernel then only counts them.
 #[repr(C)]
 #[derive(Default)]
 struct Fiemap {
@@ -94,6 +94,7 @@ struct Fiemap {
     reserved: u32,
 }
 
+/// Returns whether the file system answers the FIEMAP ioctl, which lists the extents of a file.
 #[allow(unsafe_code)]
 fn tells_extents(file: &File) -> bool {
     const FS_IOC_FIEMAP: rustix::ioctl::Opcode = opcode::read_write::<Fiemap>(b'f', 11);

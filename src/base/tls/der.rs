@@ -61,7 +61,7 @@ pub(super) fn before_subject(der: &[u8]) -> Option<(Der<'_>, Der<'_>)> {
     Some((validity, fields))
 }
 
-/// The subject of a certificate that was checked before.
+/// The subject of a certificate. The caller must have verified the certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     pub common_name: String,

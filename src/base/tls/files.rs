@@ -145,20 +145,17 @@ pub fn ends(
 
 /// The certificates of a file, at least one: in PEM, or a single one in DER.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let pem = read(path)?;
-    if is_der(&pem) {
-        let certificate = CertificateDer::from(pem);
-        return match Validity::of(&certificate) {
-            Some(_) => Ok(vec![certificate]),
-            None => Err(format!("there is no certificate in {}", path.display())),
-        };
+    let (bytes, shown) = (read(path)?, path.display());
+    let certificates: Vec<_> = if is_der(&bytes) {
+        Validity::of(&bytes).map(|_| CertificateDer::from(bytes)).into_iter().collect()
+    } else {
+        let parsed: Result<_, _> = CertificateDer::pem_slice_iter(&bytes).collect();
+        parsed.map_err(|error| format!("no certificate can be read from {shown}: {error}"))?
+    };
+    if certificates.is_empty() {
+        return Err(format!("there is no certificate in {shown}"));
     }
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    match all {
-        Ok(all) if all.is_empty() => Err(format!("there is no certificate in {}", path.display())),
-        Ok(all) => Ok(all),
-        Err(error) => Err(format!("no certificate can be read from {}: {error}", path.display())),
-    }
+    Ok(certificates)
 }
 
 /// The private key of a file, in PEM or DER.

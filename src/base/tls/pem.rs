@@ -4,7 +4,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 
 const LINE_BYTES: usize = 64;
 
-/// `label`: what it is, such as `CERTIFICATE`.
+/// Encodes DER as PEM. `label` is the type of the content, such as `CERTIFICATE`.
 pub fn pem(label: &str, der: &[u8]) -> String {
     let text = BASE64_STANDARD.encode(der);
     let lines = text.as_bytes().chunks(LINE_BYTES).map(String::from_utf8_lossy);

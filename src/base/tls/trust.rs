@@ -87,7 +87,7 @@ impl Servers {
         Ok(config)
     }
 
-    /// The time to check at: not earlier than the notBefore of any of these certificates.
+    /// Returns the time at which to verify a chain: `now`, or the latest notBefore in the chain if that is later.
     pub fn at_least(now: UnixTime, end: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> UnixTime {
         let begins = |der: &CertificateDer<'_>| Validity::of(der).map_or(0, |validity| validity.not_before_s);
         let latest = others.iter().map(begins).chain([begins(end)]).max().unwrap_or_default();
@@ -159,7 +159,7 @@ impl ServerCertVerifier for Servers {
     }
 }
 
-/// SHA-256, of a certificate for example, as in URLs.
+/// Returns the SHA-256 hash. Invite and login URLs identify a certificate by this hash.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut hash = [0; 32];
     hash.copy_from_slice(digest(&SHA256, bytes).as_ref());
@@ -196,6 +196,8 @@ impl Trust {
         self.config_with(own, ANY_VERSION)
     }
 
+    /// Like `config`, but allows only these TLS versions.
+    #[doc(hidden)]
     pub fn config_with(
         &self,
         own: Option<ClientCertificate>,

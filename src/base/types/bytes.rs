@@ -6,7 +6,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// Immutable shared bytes, serialized as one byte string. Cloning only increments a counter. The empty string is always
 /// stored as `None`, so that the unset fields in most requests need no allocation.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+///
+/// `Debug` formats the bytes as an escaped string: `"key"`, `"\xff\x00"`.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("\"{}\"", self.escape_ascii())]
 pub struct Bytes(Option<Arc<[u8]>>);
 
 impl Bytes {
@@ -51,13 +54,6 @@ impl From<Vec<u8>> for Bytes {
 impl From<&str> for Bytes {
     fn from(text: &str) -> Bytes {
         Bytes::from(text.as_bytes())
-    }
-}
-
-/// Formats the bytes as an escaped string: `"key"`, `"\xff\x00"`.
-impl fmt::Debug for Bytes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "\"{}\"", self.escape_ascii())
     }
 }
 

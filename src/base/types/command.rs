@@ -31,7 +31,7 @@ use std::cell::Cell;
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use super::{AuthChange, Bytes, KeyRange, LeaseId, NodeId, Revision, Term, limits};
+use super::{AuthChange, Bytes, KeyRange, LeaseId, NodeId, Revision, Term, codec, limits};
 
 /// The format that `Command::encode` writes.
 const VERSION: u8 = 1;
@@ -206,7 +206,7 @@ pub struct TxnRequest {
 }
 
 impl TxnRequest {
-    /// Returns whether either branch directly contains a put. Nested puts are ignored: members that run older versions
+    /// Returns whether either branch directly contains a put. Nested puts are ignored: members that run version 0.1
     /// apply them despite a `NoSpace` alarm, so all members must. They are rejected before they are proposed instead,
     /// using `puts`.
     pub fn puts_at_top(&self) -> bool {
@@ -388,11 +388,7 @@ impl Command {
     /// Decodes a command, and the auth revision at which a client's write was authorized. The revision is `None` if the
     /// cluster itself wrote the command, or if the cluster was below level 4 when it was proposed.
     pub fn decode_allowed(bytes: &[u8]) -> Result<(Command, Option<u64>), DecodeError> {
-        let (version, body) = match bytes.split_first() {
-            Some((version @ (&VERSION | &WITH_REVISION), body)) => (*version, body),
-            Some((&version, _)) => return Err(DecodeError::Version(version)),
-            None => return Err(DecodeError::Empty),
-        };
+        let (version, body) = codec::split_version(bytes, WITH_REVISION)?;
         let (command, rest) = match postcard::take_from_bytes::<Command>(body) {
             Ok(decoded) => decoded,
             Err(_) if kind(body) >= KINDS => return Err(DecodeError::Kind(kind(body))),

@@ -70,6 +70,7 @@ pub const LEARNERS_MAX: u32 = 1000;
 
 /// The default limit on learners when the autopilot chooses the voters.
 pub const LEARNERS_WITH_AUTOPILOT: u32 = 100;
+
 /// The maximum number of discovery tokens. A token with all its members takes at most 25 KB, so anonymous users can
 /// make a public service store 25 MB. Further tokens are rejected until one expires.
 pub const DISCOVERY_TOKENS_MAX: u64 = 1000;

@@ -8,14 +8,19 @@
 //! A member's row is stored under its id. No member has id 0, and that row holds the cluster's settings. A row that
 //! uses none of the version 2 fields is written as version 1, so that members at level 1 can read it.
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
-use super::{Bytes, DecodeError};
+use super::{
+    Bytes, DecodeError,
+    codec::{decode, encode, split_version},
+};
 
 /// The version of an encoded `RoleChange`.
 const ROLE_CHANGE: u8 = 1;
 
+/// The row format of level 1.
 const FIRST: u8 = 1;
+/// The row format of level 2, which added the fields for keys and the autopilot.
 const WITH_AUTOPILOT: u8 = 2;
 
 /// The row of one member.
@@ -85,7 +90,7 @@ impl MemberRow {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<MemberRow, DecodeError> {
-        match version(bytes)? {
+        match split_version(bytes, WITH_AUTOPILOT)? {
             (FIRST, fields) => {
                 let (name, peer_urls, client_urls, level, incarnation) = decode(fields)?;
                 Ok(MemberRow { name, peer_urls, client_urls, level, incarnation, ..MemberRow::default() })
@@ -104,7 +109,7 @@ impl RoleChange {
         encode(ROLE_CHANGE, self)
     }
 
-    /// Returns `None` for invalid bytes, which includes anything that older versions wrote here.
+    /// Returns `None` for invalid bytes, which includes anything that versions before 0.1 wrote here.
     pub fn decode(bytes: &[u8]) -> Option<RoleChange> {
         match bytes.split_first() {
             Some((&ROLE_CHANGE, fields)) => decode(fields).ok(),
@@ -134,34 +139,13 @@ impl ClusterRow {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<ClusterRow, DecodeError> {
-        match version(bytes)? {
+        match split_version(bytes, WITH_AUTOPILOT)? {
             (FIRST, fields) => {
                 let (heartbeat_ms, election_ms, level) = decode(fields)?;
                 Ok(ClusterRow { heartbeat_ms, election_ms, level, ..ClusterRow::default() })
             }
             (_, fields) => decode(fields),
         }
-    }
-}
-
-fn encode<T: Serialize>(version: u8, fields: &T) -> Bytes {
-    postcard::to_extend(fields, vec![version]).expect("a vector takes what memory takes").into()
-}
-
-/// The version, and the bytes after it.
-fn version(bytes: &[u8]) -> Result<(u8, &[u8]), DecodeError> {
-    match bytes.split_first() {
-        Some((&version @ (FIRST | WITH_AUTOPILOT), fields)) => Ok((version, fields)),
-        Some((&version, _)) => Err(DecodeError::Version(version)),
-        None => Err(DecodeError::Empty),
-    }
-}
-
-pub(super) fn decode<T: DeserializeOwned>(fields: &[u8]) -> Result<T, DecodeError> {
-    match postcard::take_from_bytes(fields) {
-        Ok((row, [])) => Ok(row),
-        Ok(_) => Err(DecodeError::Trailing),
-        Err(error) => Err(DecodeError::Malformed(error)),
     }
 }
 

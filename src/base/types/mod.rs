@@ -8,6 +8,7 @@
 mod backoff;
 mod bugs;
 mod bytes;
+mod codec;
 mod command;
 mod entry;
 mod error;
@@ -22,7 +23,7 @@ mod outcome;
 mod private;
 mod range;
 mod start;
-mod step;
+mod test_hooks;
 mod users;
 
 pub use backoff::Backoff;
@@ -44,8 +45,7 @@ pub use outcome::{DeleteOutcome, Outcome, PutOutcome, RangeAt, TxnOutcome, TxnPa
 pub use private::{PRIVATE, Seen, is_private};
 pub use range::{KeyRange, RangeEnd};
 pub use start::{Start, Starts};
-pub use step::{hold, scaled, step};
+pub use test_hooks::{hold, scaled, step};
 pub use users::{
-    AuthChange, AuthError, AuthState, PasswordHash, Permission, ROOT, USERS, User,
-    check_size as check_users_size,
+    AuthChange, AuthError, AuthState, PasswordHash, Permission, ROOT, USERS, User, check_users_size,
 };

@@ -5,6 +5,7 @@
 
 use super::{AlarmRequest, Error, KeyRev, LeaseId, RangeRequest, Revision};
 
+/// The result of applying one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The entry had no command.

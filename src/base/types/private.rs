@@ -1,5 +1,5 @@
-//! Private keys: the cluster's internal keys, such as invitations. Clients cannot read, watch, compare, write or save
-//! them.
+//! The store's private key range, in which the cluster keeps internal data such as invitations. Clients cannot read,
+//! watch, compare, write or save these keys.
 //!
 //! ```text
 //!                 /_solder/        /_solder0

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Bytes, DecodeError, KeyRange, NodeId, RangeEnd, limits};
+use super::{Bytes, DecodeError, KeyRange, NodeId, RangeEnd, codec, limits};
 
 /// The id of the row in the `members` table. No member has this id.
 pub const USERS: NodeId = NodeId(u64::MAX);
@@ -25,6 +25,7 @@ const VERSION: u8 = 1;
 /// The name of both the root user, which must exist to enable authentication, and the role that may do everything.
 pub const ROOT: &str = "root";
 
+/// All users and roles, and whether authentication is enabled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthState {
     // The store decodes only the first two fields to check a write.
@@ -156,17 +157,17 @@ impl Default for AuthState {
 
 impl AuthState {
     pub fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![VERSION]).expect("a vector takes what memory takes").into()
+        codec::encode(VERSION, self)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<AuthState, DecodeError> {
-        super::member::decode(body(bytes)?)
+        codec::decode(codec::split_version(bytes, VERSION)?.1)
     }
 
     /// Whether authentication is enabled, and the auth revision, without decoding the rest.
     pub fn decode_gate(bytes: &[u8]) -> Result<(bool, u64), DecodeError> {
-        let (gate, _) = postcard::take_from_bytes(body(bytes)?).map_err(DecodeError::Malformed)?;
-        Ok(gate)
+        let (_, fields) = codec::split_version(bytes, VERSION)?;
+        Ok(postcard::take_from_bytes(fields).map_err(DecodeError::Malformed)?.0)
     }
 
     /// If authentication is enabled, rejects a write that was authorized at an older auth revision. An `allowed_at` of
@@ -180,7 +181,7 @@ impl AuthState {
         }
     }
 
-    /// Returns whether anything has changed.
+    /// Applies a change, and returns whether it had any effect.
     pub fn apply(&mut self, change: &AuthChange) -> Result<bool, AuthError> {
         let has_changed = match change {
             AuthChange::Enable => return self.enable(),
@@ -360,16 +361,8 @@ fn is_covered(wanted: &KeyRange, ranges: &[&KeyRange]) -> bool {
     false
 }
 
-fn body(bytes: &[u8]) -> Result<&[u8], DecodeError> {
-    match bytes.split_first() {
-        Some((&VERSION, body)) => Ok(body),
-        Some((&version, _)) => Err(DecodeError::Version(version)),
-        None => Err(DecodeError::Empty),
-    }
-}
-
 /// Checks that the encoded users and roles are small enough to fit into every message and snapshot.
-pub fn check_size(encoded: &Bytes) -> Result<(), AuthError> {
+pub fn check_users_size(encoded: &Bytes) -> Result<(), AuthError> {
     if encoded.len() > limits::USERS_BYTES_MAX { Err(AuthError::TooManyUsers) } else { Ok(()) }
 }
 
