@@ -76,7 +76,7 @@ pub fn straight_quotes(line: &str) -> Cow<'_, str> {
     let mut rest = line;
     while let Some(first) = rest.chars().next() {
         let begins_word = plain.ends_with([' ', '\t', '(', '=', '[', ',']) || plain.is_empty();
-        if begins_word && let Some((quoted, after)) = quoted(rest) {
+        if begins_word && let Some((quoted, after)) = take_quoted(rest) {
             plain += &quoted;
             rest = after;
         } else {
@@ -88,7 +88,7 @@ pub fn straight_quotes(line: &str) -> Cow<'_, str> {
 }
 
 /// If `rest` starts with quoted text, returns that text with ASCII quotation marks, and the remainder.
-fn quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
+fn take_quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
     let first = rest.chars().next()?;
     let inner = &rest[first.len_utf8()..];
     if matches!(first, '"' | '\'' | '`') {

@@ -38,7 +38,7 @@ pub enum Volatile {
 pub fn volatile(file: &Path) -> Option<Volatile> {
     let open = File::open(file).ok()?;
     let found = fstatfs(&open).ok()?;
-    match kind(&found) {
+    match fs_type(&found) {
         TMPFS | RAMFS => Some(Volatile::Memory),
         OVERLAYFS => is_overlay_in_memory(&open).then_some(Volatile::Overlay),
         _ => is_memory_disk(&open).then_some(Volatile::Memory),
@@ -55,7 +55,7 @@ pub enum Unfit {
 
 /// Detects a file system that may lose or block this file. Returns `None` if none is detected.
 pub fn unfit(file: &Path) -> Option<Unfit> {
-    match kind(&statfs(file).ok()?) {
+    match fs_type(&statfs(file).ok()?) {
         FAT | EXFAT => Some(Unfit::Fat),
         NFS | CIFS | SMB2 => Some(Unfit::Network),
         _ => None,
@@ -63,7 +63,7 @@ pub fn unfit(file: &Path) -> Option<Unfit> {
 }
 
 /// The file system's magic number, as 32 bits. The field is signed on some platforms and wider on others.
-fn kind(found: &StatFs) -> u32 {
+fn fs_type(found: &StatFs) -> u32 {
     found.f_type as u32
 }
 
@@ -115,7 +115,7 @@ fn is_memory_disk(file: &File) -> bool {
 /// On btrfs, disables copy-on-write for files that are later created in this directory. With copy-on-write, a file
 /// cannot be changed once the disk is full, and each small write costs the SD card several.
 pub fn overwrite_in_place(directory: &Path) {
-    if statfs(directory).map_or(true, |found| kind(&found) != BTRFS) {
+    if statfs(directory).map_or(true, |found| fs_type(&found) != BTRFS) {
         return;
     }
     let set = File::open(directory)
@@ -133,7 +133,7 @@ pub fn overwrite_in_place(directory: &Path) {
 /// in another directory.
 pub fn is_copied_on_write(file: &Path) -> bool {
     let Ok(open) = File::open(file) else { return false };
-    let is_btrfs = fstatfs(&open).is_ok_and(|found| kind(&found) == BTRFS);
+    let is_btrfs = fstatfs(&open).is_ok_and(|found| fs_type(&found) == BTRFS);
     is_btrfs && ioctl_getflags(&open).is_ok_and(|flags| !flags.contains(IFlags::NOCOW))
 }
 
@@ -145,7 +145,7 @@ mod tests {
     fn memory_is_volatile_and_a_disk_is_not() {
         let here = |directory: &str| {
             let file = tempfile::NamedTempFile::new_in(directory).expect("room");
-            (kind(&statfs(directory).expect("it is there")), volatile(file.path()))
+            (fs_type(&statfs(directory).expect("it is there")), volatile(file.path()))
         };
         if Path::new("/dev/shm").is_dir() {
             assert_eq!(here("/dev/shm"), (TMPFS, Some(Volatile::Memory)));

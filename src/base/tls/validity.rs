@@ -39,16 +39,16 @@ impl Der<'_> {
             // RFC 5280, 4.1.2.5.1: two digits of a year between 1950 and 2049.
             UTC_TIME => {
                 let (year, rest) = text.split_at_checked(2)?;
-                let year = number(year)?;
+                let year = parse_digits(year)?;
                 (if year >= 50 { 1900 + year } else { 2000 + year }, rest)
             }
             GENERALIZED_TIME => {
                 let (year, rest) = text.split_at_checked(4)?;
-                (number(year)?, rest)
+                (parse_digits(year)?, rest)
             }
             _ => return None,
         };
-        let pairs: Vec<u64> = rest.chunks(2).map(number).collect::<Option<_>>()?;
+        let pairs: Vec<u64> = rest.chunks(2).map(parse_digits).collect::<Option<_>>()?;
         let [month @ 1..=12, day @ 1..=31, hour @ 0..24, minute @ 0..60, second @ 0..=60] = pairs[..] else {
             return None;
         };
@@ -61,7 +61,7 @@ impl Der<'_> {
     }
 }
 
-fn number(digits: &[u8]) -> Option<u64> {
+fn parse_digits(digits: &[u8]) -> Option<u64> {
     let digit = |byte: &u8| byte.is_ascii_digit().then(|| u64::from(byte - b'0'));
     digits.iter().try_fold(0, |number, byte| Some(number * 10 + digit(byte)?))
 }

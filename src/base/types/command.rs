@@ -237,7 +237,7 @@ pub enum TxnOp {
     Range(RangeRequest),
     Put(PutRequest),
     DeleteRange(DeleteRangeRequest),
-    #[serde(deserialize_with = "nested")]
+    #[serde(deserialize_with = "deserialize_nested")]
     Txn(Box<TxnRequest>),
 }
 
@@ -391,7 +391,7 @@ impl Command {
         let (version, body) = codec::split_version(bytes, WITH_REVISION)?;
         let (command, rest) = match postcard::take_from_bytes::<Command>(body) {
             Ok(decoded) => decoded,
-            Err(_) if kind(body) >= KINDS => return Err(DecodeError::Kind(kind(body))),
+            Err(_) if variant_index(body) >= KINDS => return Err(DecodeError::Kind(variant_index(body))),
             Err(error) => return Err(DecodeError::Malformed(error)),
         };
         let (auth_revision, rest) = match version {
@@ -402,7 +402,7 @@ impl Command {
         };
         match rest {
             [] if command.level() <= Command::level_known() => Ok((command, auth_revision)),
-            [] => Err(DecodeError::Kind(kind(body))),
+            [] => Err(DecodeError::Kind(variant_index(body))),
             _ => Err(DecodeError::Trailing),
         }
     }
@@ -426,13 +426,13 @@ pub enum DecodeError {
 }
 
 /// Reads the variant index at the start of an encoded command.
-fn kind(body: &[u8]) -> u32 {
+fn variant_index(body: &[u8]) -> u32 {
     postcard::take_from_bytes(body).map_or(0, |(kind, _)| kind)
 }
 
 /// Deserializes a nested transaction with a depth limit. Decoding is recursive, so untrusted input could otherwise
 /// overflow the stack.
-fn nested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<TxnRequest>, D::Error> {
+fn deserialize_nested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<TxnRequest>, D::Error> {
     thread_local!(static DEPTH: Cell<usize> = const { Cell::new(0) });
 
     if DEPTH.get() >= limits::TXN_DEPTH_MAX {

@@ -23,7 +23,7 @@ impl Client {
         self.ask(rpc::AccessEndRequest::TARGET, request).await
     }
 
-    /// Derives the conditions from the status, for etcd and for Solder 0.2.0 or earlier, which lack the conditions call.
+    /// Derives the conditions from the status. etcd, and Solder up to 0.2.0, have no call for conditions.
     pub(super) async fn conditions_from_status(&self) -> Result<Vec<Condition>> {
         let status = self.status().await?;
         let mut conditions: Vec<_> = status.notes.iter().map(|note| Condition::from_note(note)).collect();

@@ -248,7 +248,7 @@ fn parse_head(input: &[u8]) -> Result<Option<(usize, Head)>, &'static str> {
         _ if has_token(response.headers, "transfer-encoding", "chunked") => {
             Framing::Chunked(Default::default())
         }
-        _ => match value(response.headers, "content-length") {
+        _ => match header_value(response.headers, "content-length") {
             Some(length) => {
                 Framing::Length(length.parse().map_err(|_| "a Content-Length that is no number")?)
             }
@@ -257,18 +257,19 @@ fn parse_head(input: &[u8]) -> Result<Option<(usize, Head)>, &'static str> {
     };
     let keep = !close && !matches!(framing, Framing::UntilClosed);
     // The date form of `Retry-After` is ignored, because a board's clock may not be set.
-    let retry_after_s = value(response.headers, "retry-after").and_then(|seconds| seconds.parse().ok());
+    let retry_after_s =
+        header_value(response.headers, "retry-after").and_then(|seconds| seconds.parse().ok());
     Ok(Some((used, Head { status, retry_after_s, framing, keep })))
 }
 
-fn value<'a>(headers: &[httparse::Header<'a>], name: &str) -> Option<&'a str> {
+fn header_value<'a>(headers: &[httparse::Header<'a>], name: &str) -> Option<&'a str> {
     let header = headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?;
     str::from_utf8(header.value).ok().map(str::trim)
 }
 
 fn has_token(headers: &[httparse::Header<'_>], name: &str, token: &str) -> bool {
     let named = |value: &str| value.split(',').any(|part| part.trim().eq_ignore_ascii_case(token));
-    value(headers, name).is_some_and(named)
+    header_value(headers, name).is_some_and(named)
 }
 
 fn malformed(what: &'static str) -> io::Error {

@@ -72,7 +72,7 @@ impl Client {
 fn explain(answers: &[Report]) -> Option<String> {
     let trouble = |(endpoint, answer): &Report| {
         let trouble = match answer {
-            Ok(status) => reason(status)?,
+            Ok(status) => blocking_reason(status)?,
             Err(ClientError::Unreachable(tried)) => {
                 tried.first().map(|(_, reason)| reason.clone()).unwrap_or_default()
             }
@@ -95,7 +95,7 @@ fn explain(answers: &[Report]) -> Option<String> {
                 troubles.iter().map(|(at, trouble)| format!("{at}: {trouble}")).collect();
             let well = answers
                 .iter()
-                .find(|(_, answer)| answer.as_ref().is_ok_and(|status| reason(status).is_none()));
+                .find(|(_, answer)| answer.as_ref().is_ok_and(|status| blocking_reason(status).is_none()));
             lines.extend(well.map(|(at, _)| format!("{at} knows a leader: ask it with --endpoints {at}")));
             Some(lines.join("; "))
         }
@@ -103,7 +103,7 @@ fn explain(answers: &[Report]) -> Option<String> {
 }
 
 /// Why this member cannot serve requests.
-fn reason(conditions: &[Condition]) -> Option<String> {
+fn blocking_reason(conditions: &[Condition]) -> Option<String> {
     let blocking = conditions.iter().find(|condition| condition.blocks_writes());
     blocking.or_else(|| conditions.iter().find(|condition| condition.makes_stale())).map(Condition::to_string)
 }

@@ -63,7 +63,7 @@ impl Wire {
         let host = host.split('%').next().unwrap_or_default().to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
         let connected = TlsConnector::from(by.config.clone()).connect(name, socket).await;
-        Ok(Wire::Tls(Box::new(connected.map_err(explain)?)))
+        Ok(Wire::Tls(Box::new(connected.map_err(explain_tls_error)?)))
     }
 
     pub(super) fn socket(&self) -> &TcpStream {
@@ -97,7 +97,7 @@ impl Wire {
 }
 
 /// Replaces common TLS handshake errors with a plain explanation.
-fn explain(error: io::Error) -> io::Error {
+fn explain_tls_error(error: io::Error) -> io::Error {
     let why = match error.get_ref().and_then(|error| error.downcast_ref()) {
         // `BadSignature` means that a CA with the same name but a different key signed it.
         Some(rustls::Error::InvalidCertificate(
