@@ -25,10 +25,10 @@ use crate::peer::{
 };
 
 /// The CA key, and the HTTPS CA key if HTTPS has a separate CA.
-pub(in crate::peer) type Keys = (Bytes, Option<Bytes>);
+pub(crate) type Keys = (Bytes, Option<Bytes>);
 
 /// Requests the keys from each voter in turn, or just from `only`. The error lists the failure of each URL.
-pub(in crate::peer) async fn ask(shared: Rc<Shared>, only: Option<NodeId>) -> Result<Keys, String> {
+pub(crate) async fn ask(shared: Rc<Shared>, only: Option<NodeId>) -> Result<Keys, String> {
     let ask_on = async |stream: &mut Stream| {
         let Frame::CaKey(CaKey(key)) = read_frame(stream, CA_BYTES_MAX).await? else {
             return Err(io::Error::other("its answer is no key"));
@@ -43,7 +43,7 @@ pub(in crate::peer) async fn ask(shared: Rc<Shared>, only: Option<NodeId>) -> Re
 }
 
 /// Serves a request for the keys. The caller must apply a timeout.
-pub(in crate::peer) async fn answer(shared: &Shared, stream: Stream, theirs: &Greeting) {
+pub(crate) async fn answer(shared: &Shared, stream: Stream, theirs: &Greeting) {
     let verdict = shared.judge_member(theirs, &stream, true);
     let keys = if verdict.is_none() { keys(shared.board()).await } else { None };
     // The member table may have changed meanwhile.

@@ -21,7 +21,7 @@ use crate::peer::{
 };
 
 /// Asks for a certificate. Returns DER that the caller must check.
-pub(in crate::peer) async fn ask(shared: Rc<Shared>, request: Frame) -> Result<Bytes, String> {
+pub(crate) async fn ask(shared: Rc<Shared>, request: Frame) -> Result<Bytes, String> {
     let ask_on = async |stream: &mut Stream| {
         write_frame(stream, &request, CA_BYTES_MAX).await?;
         match read_frame(stream, CA_BYTES_MAX).await? {
@@ -33,7 +33,7 @@ pub(in crate::peer) async fn ask(shared: Rc<Shared>, request: Frame) -> Result<B
 }
 
 /// Serves a certificate request. The caller must apply a timeout.
-pub(in crate::peer) async fn answer(shared: &Shared, mut stream: Stream, theirs: &Greeting) {
+pub(crate) async fn answer(shared: &Shared, mut stream: Stream, theirs: &Greeting) {
     let has_ca = match shared.judge_member(theirs, &stream, true) {
         None => has_ca(shared.board()).await,
         Some(_) => false,

@@ -84,7 +84,7 @@ impl Asker {
 }
 
 /// Serves a request for the member list. The client may read arbitrarily slowly, so the caller must apply a timeout.
-pub(in crate::peer) async fn answer(shared: &Shared, stream: Stream, theirs: &Greeting) {
+pub(crate) async fn answer(shared: &Shared, stream: Stream, theirs: &Greeting) {
     let verdict = if shared.is_certified(&stream) {
         greeting_check::of_asking(&shared.greeting(theirs.from, Purpose::Ask, None), theirs)
     } else {

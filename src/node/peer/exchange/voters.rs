@@ -13,7 +13,7 @@ use crate::peer::{
 
 /// Connects to each voter, or just to `only`, and runs `ask_on` with a timeout until it succeeds. The error lists the
 /// failure of each URL. `what` names the requested item in error messages.
-pub(in crate::peer) async fn ask<T>(
+pub(crate) async fn ask<T>(
     shared: &Rc<Shared>,
     only: Option<NodeId>,
     what: &str,

@@ -15,29 +15,29 @@ use crate::peer::{
 
 /// The greetings of both sides.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::peer) struct Greetings {
-    pub(in crate::peer) mine: Greeting,
-    pub(in crate::peer) theirs: Greeting,
+pub(crate) struct Greetings {
+    pub(crate) mine: Greeting,
+    pub(crate) theirs: Greeting,
 }
 
 /// A handle to a running session. Other tasks use it to wake the writer, queue pings and close the connection.
 #[derive(Debug, Default)]
-pub(in crate::peer) struct Connection {
-    pub(in crate::peer) number: u64,
-    pub(in crate::peer) is_dialled: bool,
+pub(crate) struct Connection {
+    pub(crate) number: u64,
+    pub(crate) is_dialled: bool,
     /// The keys that the other side presented in the TLS handshake.
-    pub(in crate::peer) shown: Option<Shown>,
+    pub(crate) shown: Option<Shown>,
     /// Identifies the current run of the other side's process.
-    pub(in crate::peer) start: Start,
+    pub(crate) start: Start,
     /// The longest payload that the other side accepts.
-    pub(in crate::peer) frame_bytes_max: u32,
+    pub(crate) frame_bytes_max: u32,
     /// `Memory::relays` of the other side.
     pub(super) relays: bool,
     pub(super) reports_conditions: bool,
     /// The other side has sent a ping since the last beat.
-    pub(in crate::peer) was_pinged: Cell<bool>,
+    pub(crate) was_pinged: Cell<bool>,
     /// Raised when there is something to write.
-    pub(in crate::peer) work: Signal,
+    pub(crate) work: Signal,
     pub(super) ending: Signal,
     bye: Cell<Option<Bye>>,
     ping: Cell<Option<u64>>,
@@ -73,7 +73,7 @@ impl Connection {
     }
 
     /// Closes the connection and sends the reason to the other side. Only the first call has an effect.
-    pub(in crate::peer) fn end(&self, why: Bye) {
+    pub(crate) fn end(&self, why: Bye) {
         if self.bye.get().is_none() {
             self.bye.set(Some(why));
             self.work.raise();
@@ -86,18 +86,18 @@ impl Connection {
     }
 
     /// Queues a ping for the next write. It replaces any ping that is still queued.
-    pub(in crate::peer) fn ask(&self, number: u64) {
+    pub(crate) fn ask(&self, number: u64) {
         self.ping.set(Some(number));
         self.work.raise();
     }
 
     /// Measures the round trip. Each ping has its own number, so that a late pong is not mistaken for a fast one.
-    pub(in crate::peer) fn ping(&self) {
+    pub(crate) fn ping(&self) {
         self.pings.set(self.pings.get() + 1);
         self.ask(self.pings.get());
     }
 
-    pub(in crate::peer) fn answer(&self, number: u64) {
+    pub(crate) fn answer(&self, number: u64) {
         self.was_pinged.set(true);
         self.pong.set(Some(number));
         self.work.raise();
@@ -110,7 +110,7 @@ impl Connection {
     }
 
     /// Handles a pong. Returns the round-trip time if the pong matches the latest ping.
-    pub(in crate::peer) fn answered(&self, number: u64) -> Option<Duration> {
+    pub(crate) fn answered(&self, number: u64) -> Option<Duration> {
         let (asked, at) = self.asked.get()?;
         (asked == number).then(|| {
             self.asked.set(None);
@@ -126,7 +126,7 @@ impl Connection {
     }
 
     /// Counts a timer tick, and returns the number of consecutive ticks without a message.
-    pub(in crate::peer) fn beat(&self) -> u32 {
+    pub(crate) fn beat(&self) -> u32 {
         let idle = if self.has_moved.take() { 0 } else { self.idle_beats.get() + 1 };
         self.idle_beats.set(idle);
         idle

@@ -37,7 +37,7 @@ use crate::peer::{
 
 /// Why an attempt failed.
 #[derive(derive_more::From)]
-pub(in crate::peer) enum Trouble {
+pub(crate) enum Trouble {
     #[from]
     Link(io::Error),
     Late,
@@ -57,7 +57,7 @@ pub(in crate::peer) enum Trouble {
 
 impl Trouble {
     /// Describes a failed attempt to connect to `url`.
-    pub(in crate::peer) fn explain(&self, url: &Url) -> String {
+    pub(crate) fn explain(&self, url: &Url) -> String {
         match self {
             Trouble::Link(error) => explain(url, error),
             Trouble::Late => format!("{url}: no answer in time"),
@@ -78,7 +78,7 @@ impl Trouble {
 }
 
 /// Returns the error's text. Replaces rustls's message for a missing `close_notify`, which is a link to its manual.
-pub(in crate::peer) fn words(error: &io::Error) -> Cow<'static, str> {
+pub(crate) fn words(error: &io::Error) -> Cow<'static, str> {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the connection was closed there".into(),
         _ => error.to_string().into(),
@@ -86,7 +86,7 @@ pub(in crate::peer) fn words(error: &io::Error) -> Cow<'static, str> {
 }
 
 /// Describes a connection error for users, with advice.
-pub(in crate::peer) fn explain(url: &Url, error: &io::Error) -> String {
+pub(crate) fn explain(url: &Url, error: &io::Error) -> String {
     let advice = if url.is_tls && error.kind() == io::ErrorKind::InvalidData {
         "; both boards need certificates of one CA: with --peer-trusted-ca-file, for the names in their URLs; without, both \
              must have joined one cluster"
@@ -97,7 +97,7 @@ pub(in crate::peer) fn explain(url: &Url, error: &io::Error) -> String {
 }
 
 /// Keeps the lane connected as long as that is needed.
-pub(in crate::peer) async fn keep(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
+pub(crate) async fn keep(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     // Most pairs of boards never connect, so allocate the large future only when it is needed.
     until_wanted(&peer, peer.lane(purpose)).await;
     Box::pin(keep_connecting(shared, peer, purpose)).await;
@@ -203,7 +203,7 @@ fn failed(shared: &Shared, peer: &Peer, lane: &Lane, url: &Url, trouble: &Troubl
 
 /// Connects and exchanges greetings, with a timeout. Succeeds only if the peer accepts. `found` is the result of
 /// `look_up`.
-pub(in crate::peer) async fn connect(
+pub(crate) async fn connect(
     shared: &Shared,
     peer: &Peer,
     purpose: Purpose,
@@ -268,10 +268,7 @@ async fn has_new_ca(
 }
 
 /// Connects to the first address that answers.
-pub(in crate::peer) async fn reach(
-    addresses: &[SocketAddr],
-    silence: Duration,
-) -> io::Result<Async<TcpStream>> {
+pub(crate) async fn reach(addresses: &[SocketAddr], silence: Duration) -> io::Result<Async<TcpStream>> {
     let mut trouble = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in addresses {
         match Async::<TcpStream>::connect(*address).await {
@@ -286,7 +283,7 @@ pub(in crate::peer) async fn reach(
 }
 
 /// Resolves the URL's host, with a timeout of `LOOKUP_MAX`.
-pub(in crate::peer) async fn look_up(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn look_up(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = url.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(address, url.port)]);
     }

@@ -49,7 +49,7 @@ pub enum PeerEvent {
 
 /// The events of all peers, waiting for the engine. Sessions stop reading while the size limit is reached.
 #[derive(Default)]
-pub(in crate::peer) struct Inbox {
+pub(crate) struct Inbox {
     events: RefCell<Vec<PeerEvent>>,
     bytes: Cell<u64>,
     bytes_max: u64,
@@ -62,7 +62,7 @@ impl Inbox {
         Inbox { bytes_max, ..Inbox::default() }
     }
 
-    pub(in crate::peer) fn push(&self, event: PeerEvent, bytes: u64) {
+    pub(crate) fn push(&self, event: PeerEvent, bytes: u64) {
         self.bytes.set(self.bytes.get() + bytes);
         self.events.borrow_mut().push(event);
         if let Some(waker) = self.waker.borrow_mut().take() {
@@ -71,7 +71,7 @@ impl Inbox {
     }
 
     /// Waits until the inbox is below its limit. One more message of any size may then be pushed.
-    pub(in crate::peer) async fn room(&self) {
+    pub(crate) async fn room(&self) {
         poll_fn(|context| {
             if self.bytes.get() < self.bytes_max {
                 return Poll::Ready(());
@@ -83,7 +83,7 @@ impl Inbox {
     }
 
     /// Takes all events, in the order in which each connection received them. `waker` is woken once when more arrive.
-    pub(in crate::peer) fn take(&self, into: &mut Vec<PeerEvent>, waker: &Waker) {
+    pub(crate) fn take(&self, into: &mut Vec<PeerEvent>, waker: &Waker) {
         *self.waker.borrow_mut() = Some(waker.clone());
         self.bytes.set(0);
         if into.is_empty() {

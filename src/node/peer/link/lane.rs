@@ -12,18 +12,18 @@ use super::{connection::Connection, queue::Queue};
 use crate::peer::protocol::{Bye, Purpose};
 
 /// A send queue and the connections that can carry it. Only one connection at a time sends the queued messages.
-pub(in crate::peer) struct Lane {
-    pub(in crate::peer) purpose: Purpose,
-    pub(in crate::peer) queue: RefCell<Queue>,
+pub(crate) struct Lane {
+    pub(crate) purpose: Purpose,
+    pub(crate) queue: RefCell<Queue>,
     connections: RefCell<Vec<Rc<Connection>>>,
     /// The number of the connection that the queue is sent on.
     sends_on: Cell<Option<u64>>,
     /// This board has the smaller ID, so the connection that it dialled is preferred.
     prefers_dialled: bool,
     /// Raised when a connection may be needed.
-    pub(in crate::peer) dial: Signal,
+    pub(crate) dial: Signal,
     /// Raised to redial immediately, skipping the backoff.
-    pub(in crate::peer) again: Signal,
+    pub(crate) again: Signal,
 }
 
 impl Lane {
@@ -39,7 +39,7 @@ impl Lane {
         }
     }
 
-    pub(in crate::peer) fn push(&self, message: PeerMessage) {
+    pub(crate) fn push(&self, message: PeerMessage) {
         self.queue.borrow_mut().push(message);
         match self.sender() {
             Some(connection) => connection.work.raise(),
@@ -47,15 +47,15 @@ impl Lane {
         }
     }
 
-    pub(in crate::peer) fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         !self.connections.borrow().is_empty()
     }
 
-    pub(in crate::peer) fn connections(&self) -> Vec<Rc<Connection>> {
+    pub(crate) fn connections(&self) -> Vec<Rc<Connection>> {
         self.connections.borrow().clone()
     }
 
-    pub(in crate::peer) fn sends_on(&self, number: u64) -> bool {
+    pub(crate) fn sends_on(&self, number: u64) -> bool {
         self.sends_on.get() == Some(number)
     }
 
@@ -63,7 +63,7 @@ impl Lane {
         self.connections.borrow().iter().find(|connection| self.sends_on(connection.number)).cloned()
     }
 
-    pub(in crate::peer) fn add(&self, connection: Rc<Connection>) {
+    pub(crate) fn add(&self, connection: Rc<Connection>) {
         let twin = |other: &&Rc<Connection>| other.is_dialled == connection.is_dialled;
         // A peer that reconnects has lost its old connection. An impostor has the same effect, which shows up in the
         // log.
@@ -77,7 +77,7 @@ impl Lane {
     }
 
     /// Removes a connection. Returns true if it was the last one.
-    pub(in crate::peer) fn remove(&self, gone: &Connection) -> bool {
+    pub(crate) fn remove(&self, gone: &Connection) -> bool {
         self.connections.borrow_mut().retain(|connection| connection.number != gone.number);
         let was_sender = self.sends_on(gone.number);
         self.choose();

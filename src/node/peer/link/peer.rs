@@ -34,28 +34,28 @@ use crate::peer::{
 };
 
 /// Another member: its addresses, identity, two lanes and metrics.
-pub(in crate::peer) struct Peer {
-    pub(in crate::peer) id: NodeId,
-    pub(in crate::peer) urls: RefCell<Vec<Url>>,
-    pub(in crate::peer) is_kept: Cell<bool>,
-    pub(in crate::peer) kept_since: Cell<Instant>,
+pub(crate) struct Peer {
+    pub(crate) id: NodeId,
+    pub(crate) urls: RefCell<Vec<Url>>,
+    pub(crate) is_kept: Cell<bool>,
+    pub(crate) kept_since: Cell<Instant>,
     /// The random ID of the peer's data directory, or 0 if unknown. It never changes, because a board with a wiped disk
     /// gets a new member ID.
-    pub(in crate::peer) incarnation: Cell<u64>,
+    pub(crate) incarnation: Cell<u64>,
     /// What this board remembers about the peer. It is sent to the peer in each greeting.
-    pub(in crate::peer) memory: Cell<Memory>,
+    pub(crate) memory: Cell<Memory>,
     /// SHA-256 of the peer's public key, from the member table. Empty if the peer is authenticated by certificate
     /// files, or not at all.
     key: RefCell<Bytes>,
     /// The peer is a voter or about to become one, according to the member table.
-    pub(in crate::peer) votes: Cell<bool>,
+    pub(crate) votes: Cell<bool>,
     /// The bulk connection is kept, too.
-    pub(in crate::peer) fills: Cell<bool>,
+    pub(crate) fills: Cell<bool>,
     /// The peer has not appeared in any member table on this board.
-    pub(in crate::peer) is_guest: Cell<bool>,
+    pub(crate) is_guest: Cell<bool>,
     lanes: [Lane; 2],
     /// The dial tasks. They are cancelled when the peer is dropped.
-    pub(in crate::peer) dialling: RefCell<Vec<Task<()>>>,
+    pub(crate) dialling: RefCell<Vec<Task<()>>>,
     /// The sequence number of the last Append, while Appends use the bulk lane.
     by_bulk: Cell<Option<u64>>,
     next_by_bulk: Cell<u64>,
@@ -68,7 +68,7 @@ pub(in crate::peer) struct Peer {
     /// Why the last attempts to connect failed, by address; see `reachability`.
     pub(super) failures: RefCell<Vec<(Url, String)>>,
     /// The peer's counters. `figures` adds the derived values.
-    pub(in crate::peer) counted: RefCell<PeerFigures>,
+    pub(crate) counted: RefCell<PeerFigures>,
 }
 
 impl Peer {
@@ -97,12 +97,12 @@ impl Peer {
     }
 
     /// Tells whether to keep a connection even if there is nothing to send.
-    pub(in crate::peer) fn keeps(&self, purpose: Purpose) -> bool {
+    pub(crate) fn keeps(&self, purpose: Purpose) -> bool {
         self.is_kept.get() && (purpose == Purpose::Urgent || self.fills.get())
     }
 
     /// Takes the incarnation from the member table, which overrides an earlier greeting. 0: the table has none.
-    pub(in crate::peer) fn set_incarnation(&self, listed: u64) {
+    pub(crate) fn set_incarnation(&self, listed: u64) {
         if listed == 0 || listed == self.incarnation.get() {
             return;
         }
@@ -121,7 +121,7 @@ impl Peer {
 
     /// Closes connections from earlier runs of the peer's process. Their unread messages are discarded, because the
     /// process that sent them can no longer learn the outcome.
-    pub(in crate::peer) fn has_started(&self, start: Start) {
+    pub(crate) fn has_started(&self, start: Start) {
         let outdated = |connection: &Rc<Connection>| connection.start != start;
         self.connections().iter().filter(|it| outdated(it)).for_each(|it| it.end(Bye::Replaced));
     }
@@ -141,7 +141,7 @@ impl Peer {
     }
 
     /// Sets the key from the member table, and closes connections that presented a different key.
-    pub(in crate::peer) fn set_key(&self, listed: Bytes) {
+    pub(crate) fn set_key(&self, listed: Bytes) {
         if *self.key.borrow() == listed {
             return;
         }
@@ -154,16 +154,16 @@ impl Peer {
     }
 
     /// Whether the presented key identifies this peer. If the table lists no key, any key is accepted.
-    pub(in crate::peer) fn is_key(&self, shown: Option<&Shown>) -> bool {
+    pub(crate) fn is_key(&self, shown: Option<&Shown>) -> bool {
         let key = self.key.borrow();
         key.is_empty() || shown.is_some_and(|shown| shown.is(&key))
     }
 
-    pub(in crate::peer) fn has_key(&self) -> bool {
+    pub(crate) fn has_key(&self) -> bool {
         !self.key.borrow().is_empty()
     }
 
-    pub(in crate::peer) fn lane(&self, purpose: Purpose) -> &Lane {
+    pub(crate) fn lane(&self, purpose: Purpose) -> &Lane {
         &self.lanes[purpose as usize]
     }
 
@@ -173,7 +173,7 @@ impl Peer {
         counted.round_trips.add(took);
     }
 
-    pub(in crate::peer) fn send(&self, message: PeerMessage) {
+    pub(crate) fn send(&self, message: PeerMessage) {
         let purpose = self.purpose_of(&message);
         self.lane(purpose).push(message);
     }
@@ -222,17 +222,17 @@ impl Peer {
         self.by_bulk.set(None);
     }
 
-    pub(in crate::peer) fn connections(&self) -> Vec<Rc<Connection>> {
+    pub(crate) fn connections(&self) -> Vec<Rc<Connection>> {
         self.lanes.iter().flat_map(Lane::connections).collect()
     }
 
     /// Closes all connections and cancels the dial tasks.
-    pub(in crate::peer) fn end(&self, why: Bye) {
+    pub(crate) fn end(&self, why: Bye) {
         self.dialling.borrow_mut().clear();
         self.connections().iter().for_each(|connection| connection.end(why));
     }
 
-    pub(in crate::peer) fn figures(&self) -> PeerFigures {
+    pub(crate) fn figures(&self) -> PeerFigures {
         let counted = self.counted.borrow().clone();
         let dropped: u64 = self.lanes.iter().map(|lane| lane.queue.borrow().dropped()).sum();
         PeerFigures {

@@ -35,7 +35,7 @@ const CONTROL_MAX: usize = 256;
 
 /// A bounded send queue in which control messages have priority over data.
 #[derive(Debug, Default)]
-pub(in crate::peer) struct Queue {
+pub(crate) struct Queue {
     control: VecDeque<PeerMessage>,
     data: VecDeque<(PeerMessage, u64)>,
     data_bytes: u64,
@@ -50,7 +50,7 @@ impl Queue {
         Queue { data_bytes_max, ..Queue::default() }
     }
 
-    pub(in crate::peer) fn push(&mut self, message: PeerMessage) {
+    pub(crate) fn push(&mut self, message: PeerMessage) {
         if is_control(&message) { self.push_control(message) } else { self.push_data(message) }
     }
 
@@ -97,17 +97,17 @@ impl Queue {
         Some(message)
     }
 
-    pub(in crate::peer) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.control.is_empty() && self.data.is_empty()
     }
 
     /// Called when a connection is established or a new attempt begins.
-    pub(in crate::peer) fn up(&mut self) {
+    pub(crate) fn up(&mut self) {
         self.is_down = false;
     }
 
     /// Drops the queued data after a lost connection. Earlier data did not arrive, so the peer would reject it.
-    pub(in crate::peer) fn lost(&mut self) {
+    pub(crate) fn lost(&mut self) {
         self.dropped += self.data.len() as u64;
         self.data.clear();
         self.data_bytes = 0;

@@ -21,7 +21,7 @@ pub struct PeerReach {
 }
 
 impl Peer {
-    pub(in crate::peer) fn reach(&self) -> PeerReach {
+    pub(crate) fn reach(&self) -> PeerReach {
         let is_connected = self.active_since.get().is_some();
         let failures = self.failures.borrow();
         let reason = |url: &Url| failures.iter().find(|(at, _)| at == url).map(|(_, why)| why.clone());
@@ -40,7 +40,7 @@ impl Peer {
     }
 
     /// Replaces the peer's URLs. Returns whether they changed.
-    pub(in crate::peer) fn set_urls(&self, urls: Vec<Url>) -> bool {
+    pub(crate) fn set_urls(&self, urls: Vec<Url>) -> bool {
         self.failures.borrow_mut().retain(|(at, _)| urls.contains(at));
         let before = self.urls.replace(urls);
         before != *self.urls.borrow()

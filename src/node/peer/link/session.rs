@@ -53,7 +53,7 @@ struct Session<'a> {
 }
 
 /// Serves a connection until it ends.
-pub(in crate::peer) async fn run(
+pub(crate) async fn run(
     shared: Rc<Shared>,
     peer: Rc<Peer>,
     stream: Stream,

@@ -34,35 +34,35 @@ use crate::peer::{
 };
 
 /// This board's identity, peers, inbox and limits, shared by the accept, dial and session tasks.
-pub(in crate::peer) struct Shared {
-    pub(in crate::peer) cluster: ClusterId,
-    pub(in crate::peer) me: NodeId,
+pub(crate) struct Shared {
+    pub(crate) cluster: ClusterId,
+    pub(crate) me: NodeId,
     incarnation: u64,
-    pub(in crate::peer) start: Start,
+    pub(crate) start: Start,
     /// The last entry of this board's Raft log.
-    pub(in crate::peer) last: Cell<EntryId>,
-    pub(in crate::peer) last_candidacy: Cell<Term>,
+    pub(crate) last: Cell<EntryId>,
+    pub(crate) last_candidacy: Cell<Term>,
     /// The first entry of the latest term in which this board has led.
-    pub(in crate::peer) term_start: Cell<Option<EntryId>>,
-    pub(in crate::peer) two_voters: Cell<Option<[NodeId; 2]>>,
-    pub(in crate::peer) is_old: Cell<bool>,
-    pub(in crate::peer) limits: Limits,
-    pub(in crate::peer) executor: Rc<LocalExecutor<'static>>,
+    pub(crate) term_start: Cell<Option<EntryId>>,
+    pub(crate) two_voters: Cell<Option<[NodeId; 2]>>,
+    pub(crate) is_old: Cell<bool>,
+    pub(crate) limits: Limits,
+    pub(crate) executor: Rc<LocalExecutor<'static>>,
     tls: RefCell<Option<Rc<Handshaker>>>,
-    pub(in crate::peer) reception: RefCell<Option<Rc<dyn Reception>>>,
+    pub(crate) reception: RefCell<Option<Rc<dyn Reception>>>,
     /// Permits for joining boards that are authenticated and waiting for admission.
-    pub(in crate::peer) joiners: Semaphore,
-    pub(in crate::peer) inbox: Inbox,
-    pub(in crate::peer) peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
-    pub(in crate::peer) removed: RefCell<BTreeSet<NodeId>>,
-    pub(in crate::peer) member_list: RefCell<Vec<ListedMember>>,
-    pub(in crate::peer) takes_guests: Cell<bool>,
-    pub(in crate::peer) is_led: Cell<bool>,
-    pub(in crate::peer) strangers: RefCell<Strangers<Task<()>>>,
-    pub(in crate::peer) is_stopping: Cell<bool>,
-    pub(in crate::peer) lookups: Arc<Semaphore>,
-    pub(in crate::peer) rng: RefCell<fastrand::Rng>,
-    pub(in crate::peer) totals: RefCell<Totals>,
+    pub(crate) joiners: Semaphore,
+    pub(crate) inbox: Inbox,
+    pub(crate) peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
+    pub(crate) removed: RefCell<BTreeSet<NodeId>>,
+    pub(crate) member_list: RefCell<Vec<ListedMember>>,
+    pub(crate) takes_guests: Cell<bool>,
+    pub(crate) is_led: Cell<bool>,
+    pub(crate) strangers: RefCell<Strangers<Task<()>>>,
+    pub(crate) is_stopping: Cell<bool>,
+    pub(crate) lookups: Arc<Semaphore>,
+    pub(crate) rng: RefCell<fastrand::Rng>,
+    pub(crate) totals: RefCell<Totals>,
     next_connection: Cell<u64>,
     warned_at: Cell<Option<Instant>>,
     /// The refusals that were reported, one for each refusing member.
@@ -73,7 +73,7 @@ pub(in crate::peer) struct Shared {
 }
 
 impl Shared {
-    pub(in crate::peer) fn new(
+    pub(crate) fn new(
         (cluster, me, incarnation, start): (ClusterId, NodeId, u64, Start),
         limits: Limits,
         tls: Option<Handshaker>,
@@ -113,12 +113,7 @@ impl Shared {
         }
     }
 
-    pub(in crate::peer) fn greeting(
-        &self,
-        to: NodeId,
-        purpose: Purpose,
-        verdict: Option<Refusal>,
-    ) -> Greeting {
+    pub(crate) fn greeting(&self, to: NodeId, purpose: Purpose, verdict: Option<Refusal>) -> Greeting {
         let peer = self.peer(to);
         Greeting {
             verdict,
@@ -145,7 +140,7 @@ impl Shared {
         }
     }
 
-    pub(in crate::peer) fn judge(&self, theirs: &Greeting, stream: &Stream) -> Option<Refusal> {
+    pub(crate) fn judge(&self, theirs: &Greeting, stream: &Stream) -> Option<Refusal> {
         let peers = self.peers.borrow();
         let peer = peers.get(&theirs.from);
         let known = Known {
@@ -163,12 +158,7 @@ impl Shared {
 
     /// Authorizes a request for a certificate or for the CA key. The member must have presented the key that the member
     /// table lists for it. Only voters get the CA key.
-    pub(in crate::peer) fn judge_member(
-        &self,
-        theirs: &Greeting,
-        stream: &Stream,
-        has_ca: bool,
-    ) -> Option<Refusal> {
+    pub(crate) fn judge_member(&self, theirs: &Greeting, stream: &Stream, has_ca: bool) -> Option<Refusal> {
         let listed = self.peer(theirs.from).filter(|peer| !peer.is_guest.get());
         match (self.judge(theirs, stream), listed) {
             (Some(refusal), _) => Some(refusal),
@@ -192,33 +182,33 @@ impl Shared {
     }
 
     /// Whether the stream is authenticated as member `id`, as far as this board can check.
-    pub(in crate::peer) fn is_word_of(&self, id: NodeId, stream: &Stream) -> bool {
+    pub(crate) fn is_word_of(&self, id: NodeId, stream: &Stream) -> bool {
         self.is_certified(stream) && self.is_key_of(id, stream)
     }
 
     /// Whether the stream presented a certificate or needs none. If boards are identified by keys, a connection without
     /// a certificate may only join.
-    pub(in crate::peer) fn is_certified(&self, stream: &Stream) -> bool {
+    pub(crate) fn is_certified(&self, stream: &Stream) -> bool {
         stream.shown().is_some() || self.board().is_none()
     }
 
     /// Returns the directory of this board's keys, if it uses `Tls::Board`.
-    pub(in crate::peer) fn board(&self) -> Option<PathBuf> {
+    pub(crate) fn board(&self) -> Option<PathBuf> {
         self.tls.borrow().as_ref().and_then(|tls| tls.board.clone())
     }
 
     /// Replaces the TLS configuration for new connections. Existing connections are not affected.
-    pub(in crate::peer) fn set_tls(&self, tls: Option<Handshaker>) {
+    pub(crate) fn set_tls(&self, tls: Option<Handshaker>) {
         *self.tls.borrow_mut() = tls.map(Rc::new);
     }
 
     /// The members as this board knows them.
-    pub(in crate::peer) fn member_list(&self) -> MemberList {
+    pub(crate) fn member_list(&self) -> MemberList {
         let (members, removed) = (self.member_list.borrow().clone(), self.removed.borrow().clone());
         MemberList { cluster: self.cluster, member: self.me, members, removed }
     }
 
-    pub(in crate::peer) fn peer(&self, id: NodeId) -> Option<Rc<Peer>> {
+    pub(crate) fn peer(&self, id: NodeId) -> Option<Rc<Peer>> {
         self.peers.borrow().get(&id).cloned()
     }
 
@@ -230,7 +220,7 @@ impl Shared {
 
     /// Returns the peer with this ID. Call it only after accepting the peer's greeting. An unknown ID is added as a
     /// guest, which exists only while it is connected.
-    pub(in crate::peer) fn welcome(&self, id: NodeId) -> Rc<Peer> {
+    pub(crate) fn welcome(&self, id: NodeId) -> Rc<Peer> {
         let mut peers = self.peers.borrow_mut();
         let guest = || {
             let peer = Peer::new(id, self.me, self.limits.queue_bytes_max);
@@ -241,14 +231,14 @@ impl Shared {
     }
 
     /// Removes a guest that has disconnected.
-    pub(in crate::peer) fn forget(&self, peer: &Rc<Peer>) {
+    pub(crate) fn forget(&self, peer: &Rc<Peer>) {
         let is_known = self.peer(peer.id).is_some_and(|known| Rc::ptr_eq(&known, peer));
         if is_known && peer.is_guest.get() && peer.connections().is_empty() {
             self.peers.borrow_mut().remove(&peer.id);
         }
     }
 
-    pub(in crate::peer) fn connection(
+    pub(crate) fn connection(
         &self,
         is_dialled: bool,
         greetings: &Greetings,
@@ -269,7 +259,7 @@ impl Shared {
 
     /// Reports that a caller knows this board's ID with a different incarnation. The caller need not be a member and
     /// may repeat this on every connection, so it is reported only once.
-    pub(in crate::peer) fn disowned_by(&self, theirs: &Greeting) {
+    pub(crate) fn disowned_by(&self, theirs: &Greeting) {
         let said = Some((theirs.from, theirs.is_led));
         if self.disowned.replace(said) != said {
             self.inbox.push(PeerEvent::Disowned { by: theirs.from, is_led: theirs.is_led }, 0);
@@ -281,7 +271,7 @@ impl Shared {
     }
 
     /// Logs a rate-limited warning, for events that any host can trigger repeatedly.
-    pub(in crate::peer) fn warn(&self, text: &str) {
+    pub(crate) fn warn(&self, text: &str) {
         let is_quiet = self.warned_at.get().is_some_and(|at| at.elapsed() < WARN_EVERY);
         if is_quiet {
             log::debug!("{text}");
@@ -291,7 +281,7 @@ impl Shared {
         }
     }
 
-    pub(in crate::peer) async fn accept_tls(&self, socket: Async<TcpStream>) -> io::Result<Stream> {
+    pub(crate) async fn accept_tls(&self, socket: Async<TcpStream>) -> io::Result<Stream> {
         let tls = self.tls.borrow().clone().ok_or_else(handshake::no_tls)?;
         Ok(Stream::Tls(Box::new(tls.accept(socket).await?)))
     }
@@ -302,13 +292,13 @@ impl Shared {
         Ok(Stream::Tls(Box::new(tls.thread.connect(socket, verifier::of_newcomer(None).into()).await?)))
     }
 
-    pub(in crate::peer) async fn connect(&self, socket: Async<TcpStream>, url: &Url) -> io::Result<Stream> {
+    pub(crate) async fn connect(&self, socket: Async<TcpStream>, url: &Url) -> io::Result<Stream> {
         let tls = self.tls.borrow().clone();
         handshake::secure(tls.as_deref(), socket, url).await
     }
 }
 
-pub(in crate::peer) async fn read_greeting(stream: &mut Stream) -> io::Result<Greeting> {
+pub(crate) async fn read_greeting(stream: &mut Stream) -> io::Result<Greeting> {
     let bad = |error: BadGreeting| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
     let mut bytes = [0; GREETING_BYTES_MAX];
     stream.read_exact(&mut bytes[..GREETING_HEAD_BYTES]).await?;
@@ -317,12 +307,12 @@ pub(in crate::peer) async fn read_greeting(stream: &mut Stream) -> io::Result<Gr
     Greeting::decode(&bytes[..length]).map_err(bad)
 }
 
-pub(in crate::peer) async fn write_greeting(stream: &mut Stream, greeting: &Greeting) -> io::Result<()> {
+pub(crate) async fn write_greeting(stream: &mut Stream, greeting: &Greeting) -> io::Result<()> {
     send(stream, &greeting.encode()).await
 }
 
 /// Reads exactly one frame, without reading ahead.
-pub(in crate::peer) async fn read_frame(stream: &mut Stream, bytes_max: u32) -> io::Result<Frame> {
+pub(crate) async fn read_frame(stream: &mut Stream, bytes_max: u32) -> io::Result<Frame> {
     let bad = |what: &dyn fmt::Display| io::Error::other(format!("its answer cannot be read: {what}"));
     let mut bytes = vec![0; FRAME_HEADER_BYTES];
     stream.read_exact(&mut bytes).await?;
@@ -336,18 +326,14 @@ pub(in crate::peer) async fn read_frame(stream: &mut Stream, bytes_max: u32) -> 
     }
 }
 
-pub(in crate::peer) async fn write_frame(
-    stream: &mut Stream,
-    frame: &Frame,
-    bytes_max: u32,
-) -> io::Result<()> {
+pub(crate) async fn write_frame(stream: &mut Stream, frame: &Frame, bytes_max: u32) -> io::Result<()> {
     let mut bytes = Vec::new();
     frame.encode(&mut bytes, bytes_max).map_err(|error| io::Error::other(error.to_string()))?;
     send(stream, &bytes).await
 }
 
 /// Exchanges greetings as a non-member. Returns the other side's greeting, or its reason for rejecting.
-pub(in crate::peer) async fn greet_as_nobody(
+pub(crate) async fn greet_as_nobody(
     stream: &mut Stream,
     purpose: Purpose,
 ) -> io::Result<Result<Greeting, String>> {
@@ -364,7 +350,7 @@ pub(in crate::peer) async fn greet_as_nobody(
 }
 
 /// Returns the greeting of a non-member, with all IDs set to 0.
-pub(in crate::peer) fn nobody(purpose: Purpose, frame_bytes_max: u32) -> Greeting {
+pub(crate) fn nobody(purpose: Purpose, frame_bytes_max: u32) -> Greeting {
     Greeting {
         lowest: *VERSIONS.start(),
         highest: *VERSIONS.end(),

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 /// `T` represents a connection. Dropping it ends the connection.
 #[derive(Debug)]
-pub(in crate::peer) struct Strangers<T> {
+pub(crate) struct Strangers<T> {
     /// In order of arrival.
     waiting: BTreeMap<u64, (IpAddr, T)>,
     next: u64,
@@ -23,12 +23,12 @@ impl<T> Strangers<T> {
     }
 
     /// The number that the next connection will get.
-    pub(in crate::peer) fn next(&self) -> u64 {
+    pub(crate) fn next(&self) -> u64 {
         self.next
     }
 
     /// Adds a connection. Returns the connection that was evicted for it, if any.
-    pub(in crate::peer) fn add(&mut self, address: IpAddr, stranger: T) -> Option<T> {
+    pub(crate) fn add(&mut self, address: IpAddr, stranger: T) -> Option<T> {
         let goes = if self.waiting.len() >= self.waiting_max { self.remove_one() } else { None };
         self.waiting.insert(self.next, (address, stranger));
         self.next += 1;
@@ -43,11 +43,11 @@ impl<T> Strangers<T> {
         self.remove(number)
     }
 
-    pub(in crate::peer) fn remove(&mut self, number: u64) -> Option<T> {
+    pub(crate) fn remove(&mut self, number: u64) -> Option<T> {
         self.waiting.remove(&number).map(|(_, stranger)| stranger)
     }
 
-    pub(in crate::peer) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.waiting.clear();
     }
 }

@@ -149,7 +149,7 @@ impl Frame {
 }
 
 /// The size of a message on the wire.
-pub(in crate::peer) fn wire_bytes(message: &PeerMessage) -> u64 {
+pub(crate) fn wire_bytes(message: &PeerMessage) -> u64 {
     let counted = postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default());
     // One byte for the variant of `Frame`, and the header.
     (counted.expect("counting takes no room") + 1 + FRAME_HEADER_BYTES) as u64

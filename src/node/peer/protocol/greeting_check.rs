@@ -7,18 +7,18 @@ use solder_base::types::NodeId;
 use super::greeting::{Greeting, Refusal};
 
 /// What this board knows about the sender of a greeting.
-pub(in crate::peer) struct Known<'a> {
-    pub(in crate::peer) is_member: bool,
+pub(crate) struct Known<'a> {
+    pub(crate) is_member: bool,
     /// The incarnation in the member table for the caller's id; 0: unknown.
-    pub(in crate::peer) incarnation: u64,
+    pub(crate) incarnation: u64,
     /// The caller presented the key that the table lists for its ID, or the table lists none. For a guest, the caller
     /// presented a certificate for its ID.
-    pub(in crate::peer) is_key: bool,
+    pub(crate) is_key: bool,
     /// The caller presented a certificate, or this board does not require one.
-    pub(in crate::peer) is_certified: bool,
-    pub(in crate::peer) removed: &'a BTreeSet<NodeId>,
-    pub(in crate::peer) takes_guests: bool,
-    pub(in crate::peer) has_room_for_guests: bool,
+    pub(crate) is_certified: bool,
+    pub(crate) removed: &'a BTreeSet<NodeId>,
+    pub(crate) takes_guests: bool,
+    pub(crate) has_room_for_guests: bool,
 }
 
 impl Known<'_> {
@@ -28,7 +28,7 @@ impl Known<'_> {
 }
 
 /// Checks the greeting of a caller.
-pub(in crate::peer) fn of_caller(mine: &Greeting, theirs: &Greeting, known: &Known<'_>) -> Option<Refusal> {
+pub(crate) fn of_caller(mine: &Greeting, theirs: &Greeting, known: &Known<'_>) -> Option<Refusal> {
     let refusal = match () {
         () if mine.common_version(theirs).is_none() => Refusal::Version,
         () if !known.is_certified => Refusal::NoCertificate,
@@ -48,20 +48,20 @@ pub(in crate::peer) fn of_caller(mine: &Greeting, theirs: &Greeting, known: &Kno
 }
 
 /// Whether the caller knows this board's ID with a different incarnation, that is, a different data directory.
-pub(in crate::peer) fn is_disowned(mine: &Greeting, theirs: &Greeting) -> bool {
+pub(crate) fn is_disowned(mine: &Greeting, theirs: &Greeting) -> bool {
     let is_of_us = theirs.cluster == mine.cluster && theirs.to == mine.from && theirs.from != mine.from;
     is_of_us && theirs.known_as != 0 && theirs.known_as != mine.incarnation
 }
 
 /// Whether the two boards were in one cluster until one of them was recovered. Recovery keeps the member ID and the
 /// incarnation.
-pub(in crate::peer) fn is_split(caller: &Greeting, called: &Greeting) -> bool {
+pub(crate) fn is_split(caller: &Greeting, called: &Greeting) -> bool {
     let is_same_data = caller.known_as != 0 && caller.known_as == called.incarnation;
     caller.cluster != called.cluster && caller.to == called.from && is_same_data
 }
 
 /// Checks the greeting that the dialled member sent in response.
-pub(in crate::peer) fn of_called(mine: &Greeting, theirs: &Greeting) -> Option<Refusal> {
+pub(crate) fn of_called(mine: &Greeting, theirs: &Greeting) -> Option<Refusal> {
     match () {
         () if theirs.verdict.is_some() => theirs.verdict,
         () if mine.common_version(theirs).is_none() => Some(Refusal::Version),
@@ -73,7 +73,7 @@ pub(in crate::peer) fn of_called(mine: &Greeting, theirs: &Greeting) -> Option<R
 }
 
 /// Checks a greeting for a member list or join request. These need a common version and purpose, but no IDs.
-pub(in crate::peer) fn of_asking(mine: &Greeting, theirs: &Greeting) -> Option<Refusal> {
+pub(crate) fn of_asking(mine: &Greeting, theirs: &Greeting) -> Option<Refusal> {
     match () {
         () if theirs.verdict.is_some() => theirs.verdict,
         () if mine.common_version(theirs).is_none() => Some(Refusal::Version),

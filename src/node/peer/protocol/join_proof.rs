@@ -25,9 +25,9 @@ use ring::{
 };
 use solder_base::types::Bytes;
 
-pub(in crate::peer) const EXPORTER_LABEL: &[u8] = b"EXPORTER-solder-join";
+pub(crate) const EXPORTER_LABEL: &[u8] = b"EXPORTER-solder-join";
 
-pub(in crate::peer) type Exporter = [u8; 32];
+pub(crate) type Exporter = [u8; 32];
 
 /// What members store to verify a proof: the secret, or a public key derived from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub enum Known {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::peer) enum Role {
+pub(crate) enum Role {
     Newcomer,
     Member,
 }
@@ -76,24 +76,18 @@ impl Known {
 }
 
 /// The joining board's proof.
-pub(in crate::peer) fn sign(secret: &[u8; 16], token: &str, exporter: &Exporter) -> Bytes {
+pub(crate) fn sign(secret: &[u8; 16], token: &str, exporter: &Exporter) -> Bytes {
     Bytes::from(key_pair(secret).sign(&said(Role::Newcomer, token, exporter)).as_ref())
 }
 
 /// Computes an HMAC proof with a key that both sides know: the secret or, for a member's proof, the public key.
-pub(in crate::peer) fn prove(key: &[u8], role: Role, token: &str, exporter: &Exporter) -> Bytes {
+pub(crate) fn prove(key: &[u8], role: Role, token: &str, exporter: &Exporter) -> Bytes {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     Bytes::from(hmac::sign(&key, &said(role, token, exporter)).as_ref())
 }
 
 /// Compares in constant time.
-pub(in crate::peer) fn is_proven(
-    key: &[u8],
-    role: Role,
-    token: &str,
-    exporter: &Exporter,
-    mac: &[u8],
-) -> bool {
+pub(crate) fn is_proven(key: &[u8], role: Role, token: &str, exporter: &Exporter, mac: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     hmac::verify(&key, &said(role, token, exporter), mac).is_ok()
 }

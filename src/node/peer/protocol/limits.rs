@@ -55,59 +55,56 @@ impl Default for Limits {
 
 /// Larger messages use the bulk lane, because at 1 MB/s they would delay heartbeats by a third of a second. An Append
 /// exceeds this only if it holds a single large entry (see `raft::Options::append_bytes_max`, plus overhead).
-pub(in crate::peer) const URGENT_BYTES_MAX: u64 = 300 << 10;
+pub(crate) const URGENT_BYTES_MAX: u64 = 300 << 10;
 
 /// The kernel's send buffer for a socket. The default grows to megabytes, which would delay heartbeats.
-pub(in crate::peer) const SEND_BUFFER_BYTES: usize = 128 << 10;
+pub(crate) const SEND_BUFFER_BYTES: usize = 128 << 10;
 
 /// Small frames are collected up to this size for one write: two TLS records.
-pub(in crate::peer) const WRITE_BYTES: usize = 32 << 10;
+pub(crate) const WRITE_BYTES: usize = 32 << 10;
 
 /// The size of a connection's read buffer while frames are small.
-pub(in crate::peer) const READ_BYTES: usize = 4 << 10;
+pub(crate) const READ_BYTES: usize = 4 << 10;
 
 /// A read buffer that has grown beyond this size is shrunk again, unless the next frame is also large.
-pub(in crate::peer) const READ_BYTES_KEPT: usize = 64 << 10;
+pub(crate) const READ_BYTES_KEPT: usize = 64 << 10;
 
 /// A connection that is not needed is closed after this many `Limits::beat` intervals without a message.
-pub(in crate::peer) const IDLE_BEATS: u32 = 3;
+pub(crate) const IDLE_BEATS: u32 = 3;
 
 /// The timeout for sending `Bye` and closing a connection gracefully.
-pub(in crate::peer) const BYE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const BYE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The largest member list in a response. A row takes about 200 bytes, and a removed ID at most 10.
-pub(in crate::peer) const MEMBER_LIST_BYTES_MAX: u32 = 1 << 20;
+pub(crate) const MEMBER_LIST_BYTES_MAX: u32 = 1 << 20;
 
 /// The largest join request. It holds some names and URLs, and a key of 91 bytes.
-pub(in crate::peer) const JOIN_BYTES_MAX: u32 = 16 << 10;
+pub(crate) const JOIN_BYTES_MAX: u32 = 16 << 10;
 
 /// The most authenticated boards that may wait for admission. Members are added one at a time anyway, and further
 /// boards retry.
-pub(in crate::peer) const JOINERS_MAX: usize = 16;
+pub(crate) const JOINERS_MAX: usize = 16;
 
 /// The largest frame in a CA key or certificate exchange. A P-256 key is 138 bytes of PKCS #8.
-pub(in crate::peer) const CA_BYTES_MAX: u32 = 1 << 10;
+pub(crate) const CA_BYTES_MAX: u32 = 1 << 10;
 
 /// A connection that lasted this long resets the reconnect backoff.
-pub(in crate::peer) const STEADY: Duration = Duration::from_secs(1);
+pub(crate) const STEADY: Duration = Duration::from_secs(1);
 
 /// The timeout for name resolution, which other timeouts exclude. A resolver tries each unreachable DNS server twice,
 /// for 5 s each. With two such servers, as after a move to another network, a result from a file or a third server
 /// takes up to 20 s.
-pub(in crate::peer) const LOOKUP_MAX: Duration = Duration::from_secs(21);
+pub(crate) const LOOKUP_MAX: Duration = Duration::from_secs(21);
 
 /// The most concurrent name lookups. Each occupies a thread, which the system resolver may block for a long time.
-pub(in crate::peer) const LOOKUPS_MAX: usize = 4;
+pub(crate) const LOOKUPS_MAX: usize = 4;
 
 /// The minimum interval between warnings about strangers, which any host can trigger. The rest are logged at debug
 /// level.
-pub(in crate::peer) const WARN_EVERY: Duration = Duration::from_secs(10);
+pub(crate) const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// Runs `work` with a timeout. Returns `None` if it times out.
-pub(in crate::peer) fn in_time<T>(
-    time: Duration,
-    work: impl Future<Output = T>,
-) -> impl Future<Output = Option<T>> {
+pub(crate) fn in_time<T>(time: Duration, work: impl Future<Output = T>) -> impl Future<Output = Option<T>> {
     // Without the box, the compiler would reserve space for the future twice.
     within(time, Box::pin(work))
 }

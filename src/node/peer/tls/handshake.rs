@@ -42,21 +42,21 @@ const STACK_BYTES: usize = 512 << 10;
 const SEND_BUFFER_BYTES: usize = 32 << 10;
 
 /// A session after its handshake.
-pub(in crate::peer) struct Secured {
-    pub(in crate::peer) session: TlsStream<Async<TcpStream>>,
+pub(crate) struct Secured {
+    pub(crate) session: TlsStream<Async<TcpStream>>,
     /// The keys that the other side presented, if any.
-    pub(in crate::peer) shown: Option<Shown>,
+    pub(crate) shown: Option<Shown>,
 }
 
 /// A thread with an executor. It ends when this is dropped.
-pub(in crate::peer) struct Thread {
+pub(crate) struct Thread {
     executor: Arc<Executor<'static>>,
     _running: Sender<()>,
 }
 
 impl Thread {
     /// The thread also runs `beside`.
-    pub(in crate::peer) fn start(beside: impl Future<Output = ()> + Send + 'static) -> io::Result<Thread> {
+    pub(crate) fn start(beside: impl Future<Output = ()> + Send + 'static) -> io::Result<Thread> {
         let executor = Arc::new(Executor::new());
         let (running, stopped) = bounded(1);
         let run = {
@@ -83,7 +83,7 @@ impl Thread {
     }
 
     /// Connects to a server that `config` trusts, under the name that all boards' certificates have.
-    pub(in crate::peer) fn connect(
+    pub(crate) fn connect(
         &self,
         socket: Async<TcpStream>,
         config: Arc<ClientConfig>,
@@ -93,16 +93,16 @@ impl Thread {
 }
 
 /// Performs the handshakes of peer connections with this board's current credentials.
-pub(in crate::peer) struct Handshaker {
-    pub(in crate::peer) thread: Thread,
+pub(crate) struct Handshaker {
+    pub(crate) thread: Thread,
     credentials: Arc<Mutex<Credentials>>,
     /// The directory of the board's keys, if it uses `Tls::Board`.
-    pub(in crate::peer) board: Option<PathBuf>,
+    pub(crate) board: Option<PathBuf>,
 }
 
 impl Handshaker {
     /// Loads the credentials and starts the thread. The error is one line that names the file and the problem.
-    pub(in crate::peer) fn start(tls: Tls, clock: Clock) -> Result<Handshaker, String> {
+    pub(crate) fn start(tls: Tls, clock: Clock) -> Result<Handshaker, String> {
         let board = match &tls {
             Tls::Board(folder) => Some(folder.clone()),
             Tls::Files(_) => None,
@@ -112,7 +112,7 @@ impl Handshaker {
         Ok(Handshaker { thread, credentials, board })
     }
 
-    pub(in crate::peer) fn accept(&self, socket: Async<TcpStream>) -> Task<io::Result<Secured>> {
+    pub(crate) fn accept(&self, socket: Async<TcpStream>) -> Task<io::Result<Secured>> {
         let credentials = self.credentials.clone();
         self.thread.executor.spawn(async move {
             let acceptor = TlsAcceptor::from(current(&credentials).server);
@@ -125,7 +125,7 @@ impl Handshaker {
 
     /// Performs a client handshake. With `Tls::Files`, the server's certificate must match `host`, a name or an
     /// address.
-    pub(in crate::peer) fn connect(&self, socket: Async<TcpStream>, host: &str) -> Task<io::Result<Secured>> {
+    pub(crate) fn connect(&self, socket: Async<TcpStream>, host: &str) -> Task<io::Result<Secured>> {
         let (credentials, host) = (self.credentials.clone(), host.to_owned());
         self.thread.connect_with(socket, move || {
             let configs = current(&credentials);
@@ -136,7 +136,7 @@ impl Handshaker {
 }
 
 /// Starts TLS if the URL is `https`. Boards that are identified by keys reject plain TCP.
-pub(in crate::peer) async fn secure(
+pub(crate) async fn secure(
     tls: Option<&Handshaker>,
     socket: Async<TcpStream>,
     url: &Url,
@@ -152,12 +152,12 @@ pub(in crate::peer) async fn secure(
     }
 }
 
-pub(in crate::peer) fn no_tls() -> io::Error {
+pub(crate) fn no_tls() -> io::Error {
     let advice = "https:// peer URLs need --peer-cert-file, --peer-key-file and --peer-trusted-ca-file";
     io::Error::other(advice)
 }
 
-pub(in crate::peer) fn no_thread(error: io::Error) -> String {
+pub(crate) fn no_thread(error: io::Error) -> String {
     format!("cannot start the thread for TLS handshakes: {error}")
 }
 

@@ -20,7 +20,7 @@ use solder_base::types::NodeId;
 use super::{Shown, handshake::Secured, identity, verifier::JOIN_BY_SIGNATURE};
 use crate::peer::protocol::{BYE_TIMEOUT, SEND_BUFFER_BYTES, in_time};
 
-pub(in crate::peer) enum Stream {
+pub(crate) enum Stream {
     Plain(Async<TcpStream>),
     Tls(Box<Secured>),
 }
@@ -35,28 +35,28 @@ impl Stream {
     }
 
     /// The key that the other side has proven to hold, and its predecessors.
-    pub(in crate::peer) fn shown(&self) -> Option<&Shown> {
+    pub(crate) fn shown(&self) -> Option<&Shown> {
         self.secured()?.shown.as_ref()
     }
 
     /// Tells whether the other side's certificate is for this member.
-    pub(in crate::peer) fn is_of(&self, member: NodeId) -> bool {
+    pub(crate) fn is_of(&self, member: NodeId) -> bool {
         let chain = self.secured().and_then(|secured| secured.session.get_ref().1.peer_certificates());
         chain.and_then(|chain| chain.first()).is_some_and(|certificate| identity::is_of(certificate, member))
     }
 
-    pub(in crate::peer) fn is_tls(&self) -> bool {
+    pub(crate) fn is_tls(&self) -> bool {
         self.secured().is_some()
     }
 
     /// Tells whether both sides support proving the secret by a signature.
-    pub(in crate::peer) fn joins_by_signature(&self) -> bool {
+    pub(crate) fn joins_by_signature(&self) -> bool {
         let protocol = self.secured().and_then(|secured| secured.session.get_ref().1.alpn_protocol());
         protocol == Some(JOIN_BY_SIGNATURE)
     }
 
     /// Exports TLS keying material, which only the two ends of this connection know. It differs for each label.
-    pub(in crate::peer) fn exporter(&self, label: &[u8]) -> io::Result<[u8; 32]> {
+    pub(crate) fn exporter(&self, label: &[u8]) -> io::Result<[u8; 32]> {
         let secured = self.secured().ok_or_else(|| io::Error::other("a plain connection has no keys"))?;
         let exported = match &secured.session {
             TlsStream::Client(session) => session.get_ref().1.export_keying_material([0; 32], label, None),
@@ -67,32 +67,32 @@ impl Stream {
 }
 
 /// Sets the socket's options; see `limits`. Frames are collected before a write, so Nagle's delay would gain nothing.
-pub(in crate::peer) fn tune(socket: &Async<TcpStream>, silence: Duration) -> io::Result<()> {
+pub(crate) fn tune(socket: &Async<TcpStream>, silence: Duration) -> io::Result<()> {
     sockopt::set_tcp_nodelay(socket, true)?;
     sockopt::set_tcp_user_timeout(socket, u32::try_from(silence.as_millis()).unwrap_or(u32::MAX))?;
     Ok(sockopt::set_socket_send_buffer_size(socket, SEND_BUFFER_BYTES)?)
 }
 
 /// Closes the connection cleanly without a response, so that the other side logs no warning.
-pub(in crate::peer) async fn leave(mut stream: Stream) {
+pub(crate) async fn leave(mut stream: Stream) {
     // Errors of closing do not matter.
     let _ = in_time(BYE_TIMEOUT, stream.close()).await;
 }
 
-pub(in crate::peer) async fn send(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+pub(crate) async fn send(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     to.write_all(bytes).await?;
     to.flush().await
 }
 
 /// Sends the last bytes of this side, and waits until the other side closes.
-pub(in crate::peer) async fn finish(mut stream: Stream, bytes: &[u8]) {
+pub(crate) async fn finish(mut stream: Stream, bytes: &[u8]) {
     if send(&mut stream, bytes).await.is_ok() {
         close(stream).await;
     }
 }
 
 /// Waits until the other side closes, so that what was sent is not lost in a reset.
-pub(in crate::peer) async fn close(mut stream: Stream) {
+pub(crate) async fn close(mut stream: Stream) {
     if stream.close().await.is_err() {
         return;
     }

@@ -74,7 +74,7 @@ pub(super) fn check_server(
 
 /// Builds the configuration for a joining board, which has no certificate. The server's CA must match `pin`. Without a
 /// pin any server is accepted, and the join protocol authenticates it.
-pub(in crate::peer) fn of_newcomer(pin: Option<Bytes>) -> ClientConfig {
+pub(crate) fn of_newcomer(pin: Option<Bytes>) -> ClientConfig {
     let trust = pin.map_or(Trust::Any, |pin| Trust::Pinned(pin[..].try_into().unwrap_or_default()));
     let mut config = trust.config_with(None, ONLY_TLS13).expect("it has no files that could be wrong");
     config.alpn_protocols = vec![JOIN_BY_SIGNATURE.to_vec()];
@@ -82,7 +82,7 @@ pub(in crate::peer) fn of_newcomer(pin: Option<Bytes>) -> ClientConfig {
 }
 
 /// Tells whether the handshake failed because of a certificate.
-pub(in crate::peer) fn is_distrust(error: &io::Error) -> bool {
+pub(crate) fn is_distrust(error: &io::Error) -> bool {
     let error = error.get_ref().and_then(|error| error.downcast_ref());
     matches!(error, Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented))
 }

@@ -34,15 +34,15 @@ fn ended(why: impl Into<String>) -> Ended {
 }
 
 /// Serves one joining board, after its greeting.
-pub(in crate::peer) struct Joining<'a> {
-    pub(in crate::peer) shared: &'a Shared,
-    pub(in crate::peer) theirs: &'a Greeting,
-    pub(in crate::peer) address: SocketAddr,
+pub(crate) struct Joining<'a> {
+    pub(crate) shared: &'a Shared,
+    pub(crate) theirs: &'a Greeting,
+    pub(crate) address: SocketAddr,
 }
 
 impl Joining<'_> {
     /// Runs the protocol. Calls `proven` once the board's proof is verified, so that it stops counting as a stranger.
-    pub(in crate::peer) async fn run(&self, mut stream: Stream, proven: impl FnOnce()) {
+    pub(crate) async fn run(&self, mut stream: Stream, proven: impl FnOnce()) {
         let whole = async {
             let served = self.serve(&mut stream, proven).await;
             in_time(BYE_TIMEOUT, stream::close(stream)).await;

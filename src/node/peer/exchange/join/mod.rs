@@ -27,7 +27,7 @@ mod newcomer;
 
 use solder_base::types::Bytes;
 
-pub(in crate::peer) use self::member::Joining;
+pub(crate) use self::member::Joining;
 pub use self::newcomer::{Joiner, Reached};
 
 /// The credentials in a join URL.

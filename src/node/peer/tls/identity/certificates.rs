@@ -137,7 +137,7 @@ pub(super) fn check(
 }
 
 /// The hash of the key that a certificate is for.
-pub(in crate::peer) fn shown_key(certificate: &CertificateDer<'_>) -> Result<KeyHash, rustls::Error> {
+pub(crate) fn shown_key(certificate: &CertificateDer<'_>) -> Result<KeyHash, rustls::Error> {
     Ok(key_hash(&ParsedCertificate::try_from(certificate)?.subject_public_key_info()))
 }
 
@@ -151,7 +151,7 @@ fn name_of(member: NodeId) -> String {
 }
 
 /// Tells whether the certificate was made for this member.
-pub(in crate::peer) fn is_of(certificate: &CertificateDer<'_>, member: NodeId) -> bool {
+pub(crate) fn is_of(certificate: &CertificateDer<'_>, member: NodeId) -> bool {
     let (Ok(parsed), Ok(name)) =
         (ParsedCertificate::try_from(certificate), ServerName::try_from(name_of(member)))
     else {

@@ -35,11 +35,11 @@ const SUBJECT: &str = "solder handover";
 
 /// The key that the other side of a connection has proven to hold, then its predecessors, the newest first.
 #[derive(Clone, Debug)]
-pub(in crate::peer) struct Shown(Arc<[KeyHash]>);
+pub(crate) struct Shown(Arc<[KeyHash]>);
 
 impl Shown {
     /// Reads the certificates as received. The first is known to be signed by the CA; the rest are not checked yet.
-    pub(in crate::peer) fn of(chain: &[CertificateDer<'_>]) -> Result<Option<Shown>, rustls::Error> {
+    pub(crate) fn of(chain: &[CertificateDer<'_>]) -> Result<Option<Shown>, rustls::Error> {
         let Some((first, rest)) = chain.split_first() else { return Ok(None) };
         let mut keys = vec![shown_key(first)?];
         // Allow one extra certificate: the CA's. Files from an administrator may add several.
@@ -50,7 +50,7 @@ impl Shown {
     }
 
     /// Whether `listed`, a key hash from the member table, is the presented key or one of its predecessors.
-    pub(in crate::peer) fn is(&self, listed: &[u8]) -> bool {
+    pub(crate) fn is(&self, listed: &[u8]) -> bool {
         self.0.iter().any(|key| key[..] == *listed)
     }
 }

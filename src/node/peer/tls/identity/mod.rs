@@ -40,12 +40,12 @@ use rcgen::KeyPair;
 use ring::hmac;
 use rustls::pki_types::CertificateDer;
 
-pub(in crate::peer) use solder_base::tls::sha256 as key_hash;
+pub(crate) use solder_base::tls::sha256 as key_hash;
 use solder_base::types::{Bytes, NodeId};
 
 use self::{certificates::Signer, files::Folder, https_signer::HttpsSigner};
 
-pub(in crate::peer) use self::{
+pub(crate) use self::{
     certificates::{NAME, is_of},
     handover::Shown,
 };
