@@ -12,7 +12,7 @@
 //! | `exchange` | short-lived connections for one request: the member list, the CA key, a certificate, joining |
 //! | `link` | long-lived connections: dialling, queues, sessions |
 //! | `tls` | keys and certificates of boards, certificate verification, handshakes on a dedicated thread |
-//! | `protocol` | the wire format of greetings and frames, and limits; no sockets |
+//! | `protocol` | the wire format of greetings and frames, limits, and support for older versions (`compat`); no sockets |
 //!
 //! A layer imports only those below it: see `tests/project/layers.rs`.
 //!

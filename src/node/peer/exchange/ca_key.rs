@@ -5,7 +5,7 @@
 //!   server  | greeting, or a refusal | frame: CaKey | frame: CaKey for HTTPS, if that CA exists |     both close
 //! ```
 //!
-//! Older versions close the connection after the first key.
+//! Version 0.1 closes the connection after the first key.
 //!
 //! The requester must present the key that the member table lists for it, and must be a voter or about to become one.
 //! Only the leader marks members as about to be promoted, in its own table, one or two at a time. So other learners,

@@ -9,7 +9,7 @@ use solder_base::{signal::Signal, types::Start};
 use solder_core::raft::Memory;
 
 use crate::peer::{
-    protocol::{Bye, Greeting},
+    protocol::{Bye, Greeting, compat::Capabilities},
     tls::Shown,
 };
 
@@ -31,9 +31,7 @@ pub(crate) struct Connection {
     pub(crate) start: Start,
     /// The longest payload that the other side accepts.
     pub(crate) frame_bytes_max: u32,
-    /// `Memory::relays` of the other side.
-    pub(super) relays: bool,
-    pub(super) reports_conditions: bool,
+    pub(super) capabilities: Capabilities,
     /// The other side has sent a ping since the last beat.
     pub(crate) was_pinged: Cell<bool>,
     /// Raised when there is something to write.
@@ -65,8 +63,7 @@ impl Connection {
             shown,
             start: theirs.start,
             frame_bytes_max: theirs.frame_bytes_max,
-            relays: theirs.memory.relays,
-            reports_conditions: theirs.reports_conditions,
+            capabilities: Capabilities::new(theirs),
             told: Cell::new((mine.memory.is_of_two, mine.memory.is_old)),
             ..Connection::default()
         }
@@ -118,11 +115,11 @@ impl Connection {
         })
     }
 
-    /// Whether a `Reminder` must be sent because these flags changed, and records them as sent. Always false for older
-    /// versions that report no `Start`, because they cannot decode that frame.
+    /// Whether a `Reminder` must be sent because these flags changed, and records them as sent. Always false if the
+    /// peer cannot decode that frame.
     pub(super) fn is_news(&self, memory: &Memory) -> bool {
         let news = (memory.is_of_two, memory.is_old);
-        self.start != Start::NONE && self.told.replace(news) != news
+        self.capabilities.reminders && self.told.replace(news) != news
     }
 
     /// Counts a timer tick, and returns the number of consecutive ticks without a message.

@@ -16,16 +16,13 @@ use futures_lite::{
     future::{self, or, yield_now},
     io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split},
 };
-use solder_core::{
-    raft::{Envelope, Memory, Message},
-    replica::{PeerMessage, Question, Reply},
-};
+use solder_core::{raft::Memory, replica::PeerMessage};
 
 use super::{Greetings, Peer, PeerEvent, Shared, connection::Connection, lane::Lane};
 use crate::peer::{
     protocol::{
         BYE_TIMEOUT, BadFrame, Bye, Frame, Greeting, Purpose, READ_BYTES, READ_BYTES_KEPT, Refusal,
-        WRITE_BYTES,
+        WRITE_BYTES, compat,
     },
     tls::{Stream, stream::send},
 };
@@ -219,19 +216,11 @@ impl Session<'_> {
         let mut messages = 0;
         while out.len() < WRITE_BYTES {
             let Some(message) = queue.pop() else { break };
-            // The peer has restarted with an older version since this was queued, and could not decode it.
-            if !self.connection.relays
-                && matches!(message, PeerMessage::Raft(Envelope { message: Message::Relay(_), .. }))
-            {
-                continue;
-            }
-            // An older version would close the connection. The asker is told immediately that no response will come.
-            if !self.connection.reports_conditions
-                && let PeerMessage::Question { from, to, number, question: Question::Conditions { .. } } =
-                    message
-            {
-                let reply = PeerMessage::Reply { from: to, to: from, number, reply: Reply::NotLeading };
-                self.shared.inbox.push(PeerEvent::Received(reply), 0);
+            // This is checked here because the peer may have restarted with an older version since the message was queued.
+            if !self.connection.capabilities.supports(&message) {
+                if let Some(reply) = compat::fallback_reply(&message) {
+                    self.shared.inbox.push(PeerEvent::Received(reply), 0);
+                }
                 continue;
             }
             messages += u64::from(self.put(&Frame::Message(message), out));
@@ -332,7 +321,7 @@ impl Session<'_> {
     /// repeating it.
     fn reminded(&self, memory: Memory, bytes: u64) {
         if self.connection.bye().is_none() {
-            let memory = Memory { relays: self.connection.relays, ..memory };
+            let memory = Memory { relays: self.connection.capabilities.relay, ..memory };
             self.shared.inbox.push(PeerEvent::Greeted { by: self.peer.id, memory }, bytes);
         }
     }

@@ -7,9 +7,9 @@
 //! | known_as | is_led | start  | your_start | term | index | last  | flags | last_candidacy | crc32 |
 //! | 52       | 60     | 61     | 77         | 93   | 101   | 109   | 125   | 126            | 134   |
 //!
-//! magic "SolderPe"; all numbers little endian; `length` covers the whole greeting and is 138 in this version. Older
-//! versions end after `incarnation`, `is_led` or `flags`. Newer versions may add fields before the CRC, which is
-//! always last and covers everything before it.
+//! magic "SolderPe"; all numbers little endian; `length` covers the whole greeting and is 138 in this version.
+//! Version 0.2 ends after `flags`, and version 0.1 may also end after `incarnation` or `is_led`. Newer versions may add
+//! fields before the CRC, which is always last and covers everything before it.
 //! lowest, highest   protocol versions that the sender supports; the highest common one is used
 //! purpose           0 urgent, 1 bulk, 2 ask: a non-member (cluster, from and to are 0) requests the member list,
 //!                   3 join: a non-member asks to join, 4 authority: a voter requests the CA key,
@@ -53,13 +53,12 @@ use std::ops::RangeInclusive;
 use solder_base::types::{ClusterId, EntryId, Index, NodeId, Start, Term};
 use solder_core::raft::Memory;
 
+use super::compat::GREETING_BYTES_MIN;
+
 const MAGIC: &[u8; 8] = b"SolderPe";
 
 /// The length of the greeting that this version sends.
 pub const GREETING_BYTES: usize = 138;
-
-/// The length of the greeting that the oldest versions send.
-const GREETING_BYTES_MIN: usize = 56;
 
 /// The longest greeting that a future version may send. No more than this is read from a stranger.
 pub const GREETING_BYTES_MAX: usize = 256;

@@ -1,11 +1,11 @@
 //! Proves to the other side of one connection that this side knows a secret.
 //!
 //! ```text
-//! said     = "solder join: " role NUL token exporter                         role: newcomer, or member
-//! exporter = 32 bytes of TLS's keying material for the label EXPORTER-solder-join (RFC 8446, 7.5)
+//! transcript = "solder join: " role NUL token exporter                       role: newcomer, or member
+//! exporter   = 32 bytes of TLS's keying material for the label EXPORTER-solder-join (RFC 8446, 7.5)
 //!
-//! newcomer   Ed25519 signature of `said` by the key pair of the seed HMAC-SHA256(secret, "solder join key")
-//! member     HMAC-SHA256(public key of that pair, said)
+//! newcomer   Ed25519 signature of the transcript by the key pair of the seed HMAC-SHA256(secret, "solder join key")
+//! member     HMAC-SHA256(public key of that pair, transcript)
 //! ```
 //!
 //! The exporter differs for each connection, and is the same at both ends only if there is no man in the middle. The
@@ -16,8 +16,7 @@
 //! shows only that it belongs to the cluster or has read the cluster's store. The fingerprint in a URL is a stronger
 //! check.
 //!
-//! Older versions store the secret and use `HMAC-SHA256(secret, said)` in both directions. The two sides negotiate the
-//! scheme with ALPN (RFC 7301): see `verifier::JOIN_BY_SIGNATURE`.
+//! Version 0.1 stores the secret and uses `HMAC-SHA256(secret, transcript)` in both directions: see `compat`.
 
 use ring::{
     hmac,
@@ -32,7 +31,7 @@ pub(crate) type Exporter = [u8; 32];
 /// What members store to verify a proof: the secret, or a public key derived from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Known {
-    /// The secret itself. Older versions store this, and so does a cluster while any member runs such a version.
+    /// The secret itself. Version 0.1 stores this, and so does a cluster while any member runs that version.
     Secret([u8; 16]),
     /// The public key of the key pair that is derived from the secret.
     Public([u8; 32]),

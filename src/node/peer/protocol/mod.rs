@@ -1,5 +1,6 @@
 //! The wire format of the peer protocol: greetings, frames and their limits. This module does no I/O.
 
+pub(super) mod compat;
 mod frame;
 mod greeting;
 pub(super) mod greeting_check;

@@ -9,8 +9,8 @@ use crate::peer::{
     link::{Reception, Shared, read_frame, write_frame, write_greeting},
     protocol::{
         BYE_TIMEOUT, Frame, Greeting, JOIN_BYTES_MAX, JoinAnswer, JoinFrame, JoinRequest,
-        MEMBER_LIST_BYTES_MAX, NoProof, Purpose, Refusal, greeting_check, in_time,
-        join_proof::{self, EXPORTER_LABEL, Known, Role},
+        MEMBER_LIST_BYTES_MAX, NoProof, Purpose, Refusal, compat, greeting_check, in_time,
+        join_proof::{self, EXPORTER_LABEL, Role},
     },
     tls::{Stream, stream},
 };
@@ -111,19 +111,11 @@ impl Joining<'_> {
             )
         })?;
         let known = known.map_err(|why| refusal(NoProof::Token, &why))?;
-        let (is_proven, key) = match known {
-            _ if stream.joins_by_signature() => {
-                (known.has_signed(token, &exporter, mac), known.public().to_vec())
-            }
-            Known::Secret(secret) => {
-                (join_proof::is_proven(&secret, Role::Newcomer, token, &exporter, mac), secret.to_vec())
-            }
-            Known::Public(_) => {
-                return Err(refusal(
-                    NoProof::Token,
-                    "this board's build is older than the cluster's, and cannot join it: install the newer build on this board",
-                ));
-            }
+        let (is_proven, key) = if stream.joins_by_signature() {
+            (known.has_signed(token, &exporter, mac), known.public().to_vec())
+        } else {
+            let key = compat::hmac_join_key(known).map_err(|why| refusal(NoProof::Token, why))?;
+            (join_proof::is_proven(&key, Role::Newcomer, token, &exporter, mac), key.to_vec())
         };
         if !is_proven {
             return Err(refusal(

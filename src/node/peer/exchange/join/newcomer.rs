@@ -17,7 +17,7 @@ use crate::peer::{
     link::{dial, greet_as_nobody, read_frame, write_frame},
     protocol::{
         Frame, JOIN_BYTES_MAX, JoinAnswer, JoinFrame, JoinRequest, LOOKUPS_MAX, MEMBER_LIST_BYTES_MAX,
-        NoProof, Purpose, in_time,
+        NoProof, Purpose, compat, in_time,
         join_proof::{self, Known, Role},
     },
     tls::{
@@ -138,11 +138,10 @@ impl Attempt<'_> {
     async fn prove(&self, stream: &mut Stream) -> Result<Option<JoinAnswer>, JoinError> {
         let Pass { token, secret, .. } = self.pass;
         let exporter = stream.exporter(join_proof::EXPORTER_LABEL).map_err(|error| self.link(&error))?;
-        // Older versions store the secret itself, and use an HMAC in both directions.
         let (mac, key) = if stream.joins_by_signature() {
             (join_proof::sign(secret, token, &exporter), Known::Secret(*secret).public().to_vec())
         } else {
-            (join_proof::prove(secret, Role::Newcomer, token, &exporter), secret.to_vec())
+            compat::hmac_join_proof(secret, token, &exporter)
         };
         self.say(stream, JoinFrame::Proof { token: token.clone(), mac }, JOIN_BYTES_MAX).await?;
         match self.hear(stream, JOIN_BYTES_MAX).await? {

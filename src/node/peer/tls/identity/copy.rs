@@ -7,7 +7,7 @@
 //!   cluster: 8e9e05c52164694d
 //!   -----BEGIN CERTIFICATE-----    ca.crt
 //!   -----BEGIN PRIVATE KEY-----    ca.key
-//!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one; older versions read only the first two
+//!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one; version 0.1 reads only the first two
 //!   -----BEGIN PRIVATE KEY-----    https-ca.key
 //! ```
 //!

@@ -9,8 +9,8 @@
 //!   certificate.
 //! - Browsers and curl check names and dates. Solder's own client checks the CA and the name that all boards share
 //!   (`tls::BOARD`).
-//! - Strict clients, such as Python 3.13, require an authority key identifier (RFC 5280, 4.2.1.1). Older versions omit
-//!   it, and the signing voter may run one. So a certificate without it stays in use until a better one is available.
+//! - Strict clients, such as Python 3.13, require an authority key identifier (RFC 5280, 4.2.1.1). Version 0.1 omits
+//!   it, and may sign the certificate. So a certificate without it stays in use until a better one is available.
 //! - A board whose clock is not set uses its release date as the current date. It renews the certificate once the clock
 //!   is correct.
 

@@ -1,0 +1,71 @@
+//! Support for peers that run an older version of Solder.
+//!
+//! | the peer runs | it lacks | what this board does |
+//! |---|---|---|
+//! | 0.2 or older | `Question::Conditions` | replies in the peer's place (`fallback_reply`) |
+//! | 0.2 or older | the greeting's last fields | reads them as 0 (`Greeting::decode`) |
+//! | 0.1 | relay messages | drops them |
+//! | early 0.1 | `Frame::Reminder` | does not send it |
+//! | early 0.1 | join proofs by signature | uses an HMAC of the secret in both directions |
+//!
+//! Later builds of 0.1 already have the last two features. So the code never compares version numbers: it detects each
+//! feature from the greeting or, for join proofs, with ALPN (RFC 7301).
+
+use solder_base::types::{Bytes, Start};
+use solder_core::{
+    raft::{Envelope, Message},
+    replica::{PeerMessage, Question, Reply},
+};
+
+use super::{
+    Greeting,
+    join_proof::{self, Exporter, Known, Role},
+};
+
+/// The shortest greeting that version 0.1 accepts. It ends after `incarnation`.
+pub(super) const GREETING_BYTES_MIN: usize = 56;
+
+/// The optional parts of the protocol that a peer can decode. A peer closes the connection on any other frame.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Capabilities {
+    pub(crate) relay: bool,
+    pub(crate) reminders: bool,
+    conditions: bool,
+}
+
+impl Capabilities {
+    pub(crate) fn new(theirs: &Greeting) -> Capabilities {
+        let reminders = theirs.start != Start::NONE;
+        Capabilities { relay: theirs.memory.relays, reminders, conditions: theirs.reports_conditions }
+    }
+
+    pub(crate) fn supports(self, message: &PeerMessage) -> bool {
+        match message {
+            PeerMessage::Raft(Envelope { message: Message::Relay(_), .. }) => self.relay,
+            PeerMessage::Question { question: Question::Conditions { .. }, .. } => self.conditions,
+            _ => true,
+        }
+    }
+}
+
+/// Returns the reply to a request that the peer does not support, so that the sender need not wait for a timeout.
+pub(crate) fn fallback_reply(unsupported: &PeerMessage) -> Option<PeerMessage> {
+    let &PeerMessage::Question { from, to, number, .. } = unsupported else { return None };
+    Some(PeerMessage::Reply { from: to, to: from, number, reply: Reply::NotLeading })
+}
+
+/// Returns a joining board's proof for a member of version 0.1, and the HMAC key of the member's proof.
+pub(crate) fn hmac_join_proof(secret: &[u8; 16], token: &str, exporter: &Exporter) -> (Bytes, Vec<u8>) {
+    (join_proof::prove(secret, Role::Newcomer, token, exporter), secret.to_vec())
+}
+
+/// Returns the HMAC key for both proofs when a board of version 0.1 joins. That key is the secret itself, so this fails
+/// if the cluster stores only the public key.
+pub(crate) fn hmac_join_key(verifier: Known) -> Result<[u8; 16], &'static str> {
+    match verifier {
+        Known::Secret(secret) => Ok(secret),
+        Known::Public(_) => Err(
+            "this board's build is older than the cluster's, and cannot join it: install the newer build on this board",
+        ),
+    }
+}
