@@ -5,8 +5,10 @@ use base64::{
     alphabet::STANDARD,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
-use ring::digest::{SHA256, digest};
-use solder_base::types::{from_hex, hex};
+use solder_base::{
+    tls::sha256,
+    types::{from_hex, hex},
+};
 
 pub const SECRET_BYTES: usize = 16;
 
@@ -21,9 +23,7 @@ pub struct Secret(pub [u8; SECRET_BYTES]);
 impl Secret {
     /// Returns the SHA-256 of the secret. Only this hash is stored.
     pub fn hash(&self) -> [u8; 32] {
-        let mut hash = [0; 32];
-        hash.copy_from_slice(digest(&SHA256, &self.0).as_ref());
-        hash
+        sha256(&self.0)
     }
 }
 
@@ -76,14 +76,11 @@ impl Credential {
     /// ```
     pub fn read(header: &[u8]) -> Option<Credential> {
         let text = str::from_utf8(header).ok()?.trim();
-        let (name, secret) = match basic(text.as_bytes()) {
-            Some(pair) => pair,
-            None => {
-                let (name, secret) = token(text.as_bytes())?.rsplit_once('.')?;
-                (name.to_owned(), secret.to_owned())
-            }
-        };
-        Credential::of(name, &secret)
+        if let Some((name, secret)) = basic(text.as_bytes()) {
+            return Credential::of(name, &secret);
+        }
+        let (name, secret) = token(text.as_bytes())?.rsplit_once('.')?;
+        Credential::of(name.to_owned(), secret)
     }
 
     /// Returns `None` if `secret` does not have the format of an access token's secret.

@@ -13,11 +13,7 @@ use jsonwebtoken::{
 use ring::{
     hmac,
     rand::SystemRandom,
-    signature::{
-        self as ring_signature, ECDSA_P256_SHA256_FIXED, ECDSA_P256_SHA256_FIXED_SIGNING,
-        ECDSA_P384_SHA384_FIXED, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _, RsaKeyPair,
-        UnparsedPublicKey,
-    },
+    signature::{self as ring_signature, EcdsaKeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey},
 };
 use serde::{Deserialize, Serialize};
 use signature::{Signer, Verifier};
@@ -58,10 +54,8 @@ impl Jwt {
     /// The error is one line that says what is wrong with the keys.
     pub fn new(keys: &JwtKeys) -> Result<Jwt, String> {
         static INSTALLED: Once = Once::new();
-        INSTALLED.call_once(|| {
-            RING.install_default().expect("nothing else in this process uses the crate");
-        });
-        let method = method(&keys.method)?;
+        INSTALLED.call_once(|| RING.install_default().expect("nothing else in this process uses the crate"));
+        let method = parse_method(&keys.method)?;
         let private = keys.private.as_deref();
         let (signs, checks) = match method.family() {
             AlgorithmFamily::Hmac => {
@@ -116,7 +110,7 @@ impl Jwt {
 
 const METHODS: &str = "use ES256, or RS, PS, HS with 256, 384 or 512, or ES384";
 
-fn method(name: &str) -> Result<Algorithm, String> {
+fn parse_method(name: &str) -> Result<Algorithm, String> {
     match name.parse() {
         Ok(method) if method != Algorithm::EdDSA => Ok(method),
         _ if name.is_empty() => Err(format!("sign-method is missing: {METHODS}")),
@@ -132,8 +126,8 @@ fn rsa(private: &[u8]) -> Result<RsaKeyPair, String> {
 
 fn ecdsa(method: Algorithm, private: &[u8]) -> Result<EcdsaKeyPair, String> {
     let kind = match method {
-        Algorithm::ES256 => &ECDSA_P256_SHA256_FIXED_SIGNING,
-        _ => &ECDSA_P384_SHA384_FIXED_SIGNING,
+        Algorithm::ES256 => &ring_signature::ECDSA_P256_SHA256_FIXED_SIGNING,
+        _ => &ring_signature::ECDSA_P384_SHA384_FIXED_SIGNING,
     };
     EcdsaKeyPair::from_pkcs8(kind, private, &SystemRandom::new()).map_err(|error| {
         format!("priv-key is no key for {method:?} in PKCS #8 (`openssl pkcs8 -topk8 -nocrypt`): {error}")
@@ -211,8 +205,8 @@ impl Verifier<Vec<u8>> for Checking {
                 let key = hmac::Key::new(hash(method), &self.1);
                 return hmac::verify(&key, message, signed).map_err(|_| signature::Error::new());
             }
-            Algorithm::ES256 => &ECDSA_P256_SHA256_FIXED,
-            Algorithm::ES384 => &ECDSA_P384_SHA384_FIXED,
+            Algorithm::ES256 => &ring_signature::ECDSA_P256_SHA256_FIXED,
+            Algorithm::ES384 => &ring_signature::ECDSA_P384_SHA384_FIXED,
             Algorithm::RS256 => &ring_signature::RSA_PKCS1_2048_8192_SHA256,
             Algorithm::RS384 => &ring_signature::RSA_PKCS1_2048_8192_SHA384,
             Algorithm::RS512 => &ring_signature::RSA_PKCS1_2048_8192_SHA512,
@@ -244,7 +238,10 @@ mod tests {
 
     #[test]
     fn a_token_is_read_where_the_key_is() {
-        let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new());
+        let pkcs8 = EcdsaKeyPair::generate_pkcs8(
+            &ring_signature::ECDSA_P256_SHA256_FIXED_SIGNING,
+            &SystemRandom::new(),
+        );
         let private = pkcs8.expect("a key").as_ref().to_vec();
         let makes = Jwt::new(&keys("ES256", Some(&private), None)).expect("a good key");
         let token = makes.make("alice", 7, NOW).expect("a token");

@@ -1,14 +1,14 @@
 //! Credentials and permissions: decides what a client with a given credential may do. This module does no I/O.
 //!
 //! ```text
-//!   Authorization: .. --credential--> name, secret   --> Access (hash, rights) --allows--> Need
-//!                     --basic-------> name, password --> User --roles--> permissions on ranges
-//!                     --token-------> a user's login
+//!   Authorization header --+--> access token: name, secret --> AccessToken (hash, rights) --allows--> Requirement
+//!                          +--> Basic: name, password -------> User --roles--> permissions on ranges
+//!                          '--> bearer token ----------------> a user's login
 //! ```
 //!
 //! An access token (`Access`) belongs to one laptop, phone or program. `Rights` can limit it to reading, and to keys
 //! with a given prefix. Users and roles work as in etcd, and every member stores them (`types::AuthState`). A request
-//! states its needs in the same way for access tokens and for users.
+//! states its required permissions in the same way for access tokens and for users.
 //!
 //! Other modules store access tokens and users, determine what each request needs, and handle HTTP.
 

@@ -1,4 +1,4 @@
-//! The rights of an access token, and the check of a request's needs against them.
+//! The rights of an access token, and the check of a request's required permissions against them.
 
 use solder_base::types::{Bytes, KeyRange, RangeEnd};
 
@@ -6,7 +6,7 @@ use solder_base::types::{Bytes, KeyRange, RangeEnd};
 /// on that key.
 pub const MIRRORS: &str = "solder/mirror/";
 
-/// A permission that a request needs. A request is allowed only if all its needs are met.
+/// A permission that a request needs. A request is allowed only if it has all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Any valid credential is enough.

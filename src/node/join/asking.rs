@@ -87,6 +87,7 @@ struct Search<'a> {
     joiner: &'a Joiner,
     pass: Pass,
     tls: &'a mut BoardTls,
+    /// The candidates that were not tried yet.
     ahead: VecDeque<Place>,
     tried: Vec<PeerUrl>,
     connecting: Vec<Connecting<'a>>,
@@ -165,7 +166,7 @@ impl Search<'_> {
                 self.tls.keep(&ca, &certificate)?;
                 log::info!("admitted by {url}, as {name}, member {member} of cluster {cluster}");
                 let start = Start::Join { cluster, member };
-                let hints = hints(url, &member_list, member);
+                let hints = member_hints(url, &member_list, member);
                 return Ok(Some(Begun { name, peer_urls: request.peer_urls, start, hints }));
             }
             // The member has proven that it knows the secret, so it speaks for the cluster.
@@ -210,9 +211,8 @@ impl Nobody {
             JoinError::Unreachable(_) => self.troubles.push(error.to_string()),
             // A guessed peer may belong to another cluster.
             _ if place.is_guess => self.strangers.push(error.to_string()),
-            _ => {
-                self.distrust.get_or_insert(error.to_string());
-            }
+            _ if self.distrust.is_none() => self.distrust = Some(error.to_string()),
+            _ => {}
         }
     }
 
@@ -226,7 +226,7 @@ impl Nobody {
 }
 
 /// Returns the peer URLs of the member that admitted this board and of some other members.
-fn hints(by: &PeerUrl, list: &MemberList, me: NodeId) -> Vec<PeerUrl> {
+fn member_hints(by: &PeerUrl, list: &MemberList, me: NodeId) -> Vec<PeerUrl> {
     let others = list.members.iter().filter(|entry| entry.id != me);
     let rows = others.filter_map(|entry| MemberRow::decode(&entry.row).ok());
     let urls = rows.flat_map(|row| row.peer_urls).filter_map(|url| PeerUrl::parse(&url).ok());
@@ -236,11 +236,11 @@ fn hints(by: &PeerUrl, list: &MemberList, me: NodeId) -> Vec<PeerUrl> {
 }
 
 /// Returns the connection attempt that ends first, and removes it.
-async fn first<'c>(connecting: &mut Vec<Connecting<'c>>) -> (Place, Result<Reached, JoinError>) {
+async fn first(connecting: &mut Vec<Connecting<'_>>) -> (Place, Result<Reached, JoinError>) {
     poll_fn(|context| {
-        for place in 0..connecting.len() {
-            if let Poll::Ready(ended) = connecting[place].as_mut().poll(context) {
-                drop(connecting.remove(place));
+        for index in 0..connecting.len() {
+            if let Poll::Ready(ended) = connecting[index].as_mut().poll(context) {
+                drop(connecting.remove(index));
                 return Poll::Ready(ended);
             }
         }

@@ -1,4 +1,4 @@
-//! Finds members by listening for their connection attempts.
+//! Finds members to join by listening for their connection attempts.
 //!
 //! The first board of a cluster may lose its data, and the invitation that it created names only itself. The other
 //! members still know its address and keep connecting to it, which reveals their addresses. These addresses are not

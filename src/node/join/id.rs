@@ -1,5 +1,5 @@
 //! The ID under which a board registers with a discovery service. Creating a valid ID requires the URL's secret. A
-//! client that knows only the token can register too, but counts as a stranger (see `turn`).
+//! client that knows only the token can register too, but its registration is *foreign* (see `decision`).
 //!
 //! ```text
 //!   id  = key mac, in hexadecimal       24 bytes

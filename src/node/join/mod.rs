@@ -13,15 +13,15 @@
 //! | file | holds |
 //! |---|---|
 //! | `url` | parsing of join URLs |
-//! | `service` | the client for a discovery service |
-//! | `id` | registration IDs, derived from the secret so that others cannot forge them |
-//! | `turn` | the decision, from the list of registrations, whether to found the cluster or join it |
-//! | `newcomer` | the retry loop that runs until the board has a member ID |
-//! | `registering` | joining through a discovery service |
-//! | `asking` | join requests to candidate members |
+//! | `discovery_client` | the client for a discovery service |
+//! | `registration_id` | registration IDs, derived from the secret so that others cannot forge them |
+//! | `decision` | the decision, from the list of registrations, whether to found the cluster or join it |
+//! | `retry` | the retry loop that runs until the board has a member ID |
+//! | `discovery` | joining through a discovery service |
+//! | `search` | join requests to candidate members |
 //! | `callers` | the addresses of members that try to reach a board that has lost its data |
 //! | `origin` | the state that a board persists before it is a member |
-//! | `formation` | the state that the founder persists until it is in the store |
+//! | `founder` | the state that the founder persists until it is in the store |
 //!
 //! - Joining can be interrupted at any point and restarted. The key is created first and identifies the board, so a
 //!   board never joins as two members.

@@ -1,5 +1,5 @@
 //! The retry loop that gets a member ID for a board without data. Joining through a discovery service is in
-//! `registering`.
+//! `discovery`.
 
 use std::{
     path::Path,
@@ -105,6 +105,7 @@ pub(super) enum Round {
     Wait(Wait, String),
 }
 
+/// What the board is waiting for.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Wait {
     Network,

@@ -14,14 +14,10 @@
 //!
 //! A member's data is never deleted here, because it may have been moved to another board on purpose.
 
-use std::{
-    fs::{self, File},
-    io,
-    path::Path,
-};
+use std::{fs, io, path::Path};
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::hex;
+use solder_base::{system::sync_directory, types::hex};
 
 use super::Board;
 use crate::{
@@ -31,7 +27,7 @@ use crate::{
 
 const FILE: &str = "origin.toml";
 
-/// The key that identifies a board: see `peer::identity`.
+/// The key that identifies a board: see `peer::tls::identity`.
 const KEY_FILE: &str = "member.key";
 
 /// The contents of `origin.toml`: the hardware that created the key, and the board's discovery registration.
@@ -152,7 +148,7 @@ impl Origin {
 /// a copy.
 fn clear(folder: &Path) -> io::Result<()> {
     unless_missing(fs::remove_file(folder.join(KEY_FILE)))?;
-    File::open(folder)?.sync_all()?;
+    sync_directory(folder)?;
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         match entry.file_type()?.is_dir() {
@@ -161,7 +157,7 @@ fn clear(folder: &Path) -> io::Result<()> {
             false => fs::remove_file(entry.path())?,
         }
     }
-    File::open(folder)?.sync_all()?;
+    sync_directory(folder)?;
     fs::remove_file(folder.join(FILE))?;
     fs::remove_dir(folder)
 }

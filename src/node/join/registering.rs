@@ -1,7 +1,7 @@
 //! Joins through a discovery service. The board registers, then either founds the cluster or sends join requests to the
 //! other registered boards.
 //!
-//! `turn` decides which board founds the cluster, and `asking` sends the join requests.
+//! The `decision` module decides which board founds the cluster, and `search` sends the join requests.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -11,7 +11,7 @@ use super::{
     id_of,
     newcomer::{Joining, NO_ADDRESS, Round, Wait},
     service::{Service, ServiceError},
-    turn,
+    turn::turn,
 };
 use crate::{
     member::{Formation, Start, address_outward, address_towards, places_by_name},
@@ -220,7 +220,7 @@ impl Joining<'_> {
     }
 }
 
-/// Returns a note about strangers to append to an error, or an empty string if there are none.
+/// Returns a note about foreign registrations to append to an error, or an empty string if there are none.
 fn besides(strangers: &[Board]) -> String {
     match strangers.len() {
         0 => String::new(),

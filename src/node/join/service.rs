@@ -3,7 +3,7 @@
 //! ```text
 //!   GET /TOKEN/_config/size   how many boards form the cluster
 //!   GET /TOKEN                the registered boards, with their registration order
-//!   PUT /TOKEN/ID             name=https://10.0.0.1:2380: registers this board, once; see `id`
+//!   PUT /TOKEN/ID             name=https://10.0.0.1:2380: registers this board, once; see `registration_id`
 //! ```
 
 use std::{cell::Cell, time::Duration};
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use solder_base::input::percent_encode;
 use solder_client::client::{Endpoint, PlainAnswer, PlainRequest, ask_plain};
 
-use super::{Board, JoinUrl, Registered, url::SECRET_BYTES};
+use super::{Board, JoinUrl, Registered};
 
 /// The timeout for one host, after which the next host is tried.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -27,8 +27,7 @@ const NODE_EXISTS: u32 = 105;
 /// A client for one discovery token. Any of the hosts may serve the token.
 pub(super) struct Service<'a> {
     pub(super) hosts: &'a [Endpoint],
-    token: &'a str,
-    secret: &'a [u8; SECRET_BYTES],
+    url: &'a JoinUrl,
     /// The index of the host that responded last, so that a dead host costs its timeout only once.
     answers: Cell<usize>,
 }
@@ -69,24 +68,22 @@ struct Trouble {
 impl<'a> Service<'a> {
     /// Creates a client for the token of `url` at these hosts.
     pub(super) fn new(hosts: &'a [Endpoint], url: &'a JoinUrl) -> Service<'a> {
-        Service { hosts, token: &url.token, secret: &url.secret, answers: Cell::new(0) }
+        Service { hosts, url, answers: Cell::new(0) }
     }
 
     pub(super) async fn registered(&self) -> Result<Registered, ServiceError> {
         let size = self.size().await?;
-        let answer = self.ask("GET", "", "").await?;
-        let node = self.read(&answer)?;
-        Ok(Registered::new(size, boards(node), self.secret, self.token))
+        let node = self.read(&self.ask("GET", "", "").await?)?;
+        Ok(Registered::new(size, boards(node), &self.url.secret, &self.url.token))
     }
 
     async fn size(&self) -> Result<u32, ServiceError> {
-        let answer = self.ask("GET", "/_config/size", "").await?;
-        let text = self.read(&answer)?.value;
+        let text = self.read(&self.ask("GET", "/_config/size", "").await?)?.value;
         text.parse().ok().filter(|size| SIZES.contains(size)).ok_or_else(|| {
             ServiceError::Useless(format!(
                 "the discovery token {} is for a cluster of {text:?} boards, and {} to {} can begin together: make another with \
                  `solder discovery new --size N`",
-                self.token,
+                self.url.token,
                 SIZES.start(),
                 SIZES.end()
             ))
@@ -108,7 +105,7 @@ impl<'a> Service<'a> {
     /// Sends the request to each host in turn. A host that does not know the token may be a different service, so the
     /// next host is tried too.
     async fn ask(&self, method: &str, path: &str, body: &str) -> Result<PlainAnswer, ServiceError> {
-        let path = format!("/{}{path}", self.token);
+        let path = format!("/{}{path}", self.url.token);
         let request =
             PlainRequest { method, path: &path, content_type: "application/x-www-form-urlencoded", body };
         let (mut troubles, mut ignorant) = (Vec::new(), None);
@@ -142,7 +139,7 @@ impl<'a> Service<'a> {
         }
         let Trouble { code, message, cause } = trouble(answer);
         let hosts = self.hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let (token, status) = (self.token, answer.status);
+        let (token, status) = (&self.url.token, answer.status);
         Err(ServiceError::Useless(match code {
             KEY_NOT_FOUND => format!(
                 "the discovery service at {hosts} does not know the token {token}: it has ended, or the URL is of another service: make a new \

@@ -3,9 +3,9 @@
 //! - One token creates one cluster, and only the board that registered first founds it. Registrations never change, so
 //!   all boards reach the same decision at any time.
 //! - A founder that has lost its data does not found the cluster again, because others may have joined it since.
-//! - A *stranger* is a registration made without the URL's secret, by a client that knows only the token or by a real
-//!   etcd member. Strangers may also be the cluster's real boards, if this board was given a different URL. So if there
-//!   are strangers, a single board never founds a cluster.
+//! - A *foreign* registration was made without the URL's secret, by a client that knows only the token or by a real
+//!   etcd member. It may also belong to one of the cluster's real boards, if this board was given a different URL. So
+//!   if there are foreign registrations, a single board never founds a cluster.
 //!
 //! This module does no I/O. `tests/joining/simulation` runs it against the service's own logic, with injected faults.
 
@@ -23,7 +23,7 @@ pub struct Registered {
 }
 
 impl Registered {
-    /// Splits the listed registrations into boards that know this secret and strangers.
+    /// Splits the listed registrations into those made with this secret and foreign ones.
     pub fn new(
         size: u32,
         told: impl IntoIterator<Item = Board>,
@@ -70,7 +70,7 @@ pub enum Turn<'r> {
     Found(&'r Board),
     /// This board registered first and has founded the cluster, but has lost its data.
     HasFounded,
-    /// Wait: this board is the first with its secret, but there are strangers and too few boards with this secret.
+    /// Wait: this board is the first with its secret, but there are foreign registrations and too few others.
     Doubt,
     /// Any of these boards may admit this one, once there is a cluster.
     Ask(Vec<&'r Board>),

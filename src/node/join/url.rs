@@ -131,19 +131,18 @@ fn members(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, String> {
     }
     let url = |host| PeerUrl::parse(&format!("https://{}", with_port(host, PEER_PORT)));
     let hosts = listed(hosts)?.map(url).collect::<Result<Vec<_>, _>>()?;
-    let (token, secret, pin) = invitation(path, fragment)?;
-    Ok(JoinUrl { way: Way::Members { hosts, pin }, token, secret, is_open: false })
+    invitation(path, fragment, |pin| Way::Members { hosts, pin })
 }
 
 fn neighbours(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, String> {
     if !hosts.is_empty() {
         return Err(form("mdns:// has no host: the local network is asked"));
     }
-    let (token, secret, pin) = invitation(path, fragment)?;
-    Ok(JoinUrl { way: Way::Neighbours { pin }, token, secret, is_open: false })
+    invitation(path, fragment, |pin| Way::Neighbours { pin })
 }
 
-fn invitation(path: &str, fragment: &str) -> Result<(String, [u8; SECRET_BYTES], Bytes), String> {
+/// Parses `join/TOKEN#SECRET.PIN`. `way` receives the pin.
+fn invitation(path: &str, fragment: &str, way: impl FnOnce(Bytes) -> Way) -> Result<JoinUrl, String> {
     let is_token = |token: &&str| token.len() == 16 && token.bytes().all(|byte| byte.is_ascii_hexdigit());
     let path = path.trim_end_matches('/').to_ascii_lowercase();
     let token = path.strip_prefix("join/").filter(is_token);
@@ -152,7 +151,7 @@ fn invitation(path: &str, fragment: &str) -> Result<(String, [u8; SECRET_BYTES],
         fragment.split_once('.').ok_or_else(|| form("the secret and the pin behind # are missing"))?;
     let secret = from_hex(secret).ok_or_else(|| form("its secret is not 32 hexadecimal digits"))?;
     let pin = from_hex::<PIN_BYTES>(pin).ok_or_else(|| form("its pin is not 64 hexadecimal digits"))?;
-    Ok((token.to_ascii_lowercase(), secret, pin.to_vec().into()))
+    Ok(JoinUrl { way: way(pin.to_vec().into()), token: token.to_owned(), secret, is_open: false })
 }
 
 fn listed(hosts: &str) -> Result<impl Iterator<Item = &str>, String> {

@@ -23,7 +23,7 @@ const PORTS_MAX: usize = 2;
 
 /// Queries for members from these local addresses, and returns those that respond within `PATIENCE`.
 pub async fn browse(from: &[IpAddr]) -> io::Result<Vec<SocketAddr>> {
-    let socket = ask(from, &words::query()).await?;
+    let socket = ask(from, &words::member_query()).await?;
     let mut found = Vec::new();
     listen(&socket, |packet, sender| {
         for port in words::ports(packet) {
@@ -78,17 +78,16 @@ async fn ask(from: &[IpAddr], query: &[u8]) -> io::Result<Async<UdpSocket>> {
         return Ok(socket);
     }
     let socket = Async::<UdpSocket>::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-    let (mut is_sent, mut last) = (false, Ok(()));
+    // Succeed if the query is sent on at least one network, and otherwise return the last error.
+    let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
     for from in of_v4 {
-        // Works without a default route, too.
-        last = sockopt::set_ip_multicast_if(&socket, &from).map_err(io::Error::from);
-        if last.is_ok() {
-            last = socket.send_to(query, (GROUP_V4, PORT)).await.map(drop);
-        }
-        is_sent |= last.is_ok();
+        // Selecting the interface makes this work without a default route.
+        result = result.or(match sockopt::set_ip_multicast_if(&socket, &from) {
+            Ok(()) => socket.send_to(query, (GROUP_V4, PORT)).await,
+            Err(error) => Err(error.into()),
+        });
     }
-    // Succeed if the query was sent on at least one network.
-    if is_sent { Ok(socket) } else { last.map(|()| socket) }
+    result.map(|_| socket)
 }
 
 fn is_wanted(found: &[SocketAddr], place: SocketAddr) -> bool {

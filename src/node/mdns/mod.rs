@@ -53,12 +53,9 @@ pub struct Service {
 impl Service {
     /// `name` is shown to users. `id` makes a unique host name for the records of a board without avahi.
     pub fn new(name: &str, id: &str, port: u16) -> Service {
-        let mut label = String::new();
-        for c in name.chars().filter(|c| !c.is_control()) {
-            if label.len() + c.len_utf8() > LABEL_BYTES_MAX {
-                break;
-            }
-            label.push(c);
+        let mut label: String = name.chars().filter(|c| !c.is_control()).collect();
+        while label.len() > LABEL_BYTES_MAX {
+            label.pop();
         }
         let name = if label.is_empty() { "solder".into() } else { label };
         Service { name, host: format!("solder-{id}"), port }
@@ -77,7 +74,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// Is this host in the network?
+    /// Whether this host is in the network.
     fn has(&self, host: SocketAddr) -> bool {
         match (self.address, host) {
             (IpAddr::V4(own), SocketAddr::V4(host)) => {

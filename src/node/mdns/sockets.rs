@@ -73,17 +73,12 @@ fn join(networks: &[Network], is_v4: bool) -> io::Result<Option<Async<UdpSocket>
         return Ok(None);
     }
     let socket = open(is_v4)?;
-    let (mut is_joined, mut last) = (false, Ok(()));
-    for network in networks {
-        last = match network.address {
-            IpAddr::V4(address) => socket.join_multicast_v4(&GROUP_V4, &address),
-            IpAddr::V6(_) => socket.join_multicast_v6(&GROUP_V6, network.card),
-        };
-        is_joined |= last.is_ok();
-    }
-    if !is_joined {
-        last?;
-    }
+    let results = networks.map(|network| match network.address {
+        IpAddr::V4(address) => socket.join_multicast_v4(&GROUP_V4, &address),
+        IpAddr::V6(_) => socket.join_multicast_v6(&GROUP_V6, network.card),
+    });
+    // Try every network, and fail with the last error only if all have failed.
+    results.reduce(Result::or).transpose()?;
     Async::new(socket).map(Some)
 }
 

@@ -15,13 +15,13 @@ use super::SERVICE_TYPE;
 /// The bit in a question's class that requests a unicast response.
 const UNICAST: u16 = 0x8000;
 
-fn message() -> MessageBuilder<StaticCompressor<Vec<u8>>> {
+fn builder() -> MessageBuilder<StaticCompressor<Vec<u8>>> {
     let Ok(message) = MessageBuilder::from_target(StaticCompressor::new(Vec::new()));
     message
 }
 
 /// Builds the query for all members. It requests unicast responses.
-pub(super) fn query() -> Vec<u8> {
+pub(super) fn member_query() -> Vec<u8> {
     query_for(&format!("{SERVICE_TYPE}.local"), &[Rtype::PTR])
 }
 
@@ -33,7 +33,7 @@ pub(super) fn query_addresses(name: &str) -> Vec<u8> {
 fn query_for(name: &str, kinds: &[Rtype]) -> Vec<u8> {
     let Ok(name) = Name::vec_from_str(name) else { return Vec::new() };
     let class = Class::from_int(Class::IN.to_int() | UNICAST);
-    let mut query = message().question();
+    let mut query = builder().question();
     for kind in kinds {
         query.push((&name, *kind, class)).expect("a few questions fit");
     }
@@ -53,10 +53,10 @@ fn records(packet: &[u8]) -> Result<Vec<ParsedRecord<'_, [u8]>>, ParseError> {
 /// Returns the ports of the Solder services in a response. Their address is the packet's source. There can be several,
 /// because one responder speaks for all members on its machine.
 pub(super) fn ports(packet: &[u8]) -> Vec<u16> {
-    records(packet).unwrap_or_default().iter().filter_map(port).collect()
+    records(packet).unwrap_or_default().iter().filter_map(service_port).collect()
 }
 
-fn port(record: &ParsedRecord<'_, [u8]>) -> Option<u16> {
+fn service_port(record: &ParsedRecord<'_, [u8]>) -> Option<u16> {
     let name = record.owner().to_string().to_ascii_lowercase();
     let place = record.to_record::<Srv<_>>().ok()??;
     name.ends_with(&format!(".{SERVICE_TYPE}.local")).then(|| place.data().port())
@@ -106,7 +106,7 @@ pub(super) fn asked(packet: &[u8], own: &BTreeSet<String>, address: IpAddr) -> O
 /// share the names. If `query` is given, its ID and questions are echoed for a plain DNS client (RFC 6762, 6.7). A
 /// `ttl_s` of 0 withdraws the records.
 pub(super) fn shared(names: &BTreeSet<String>, address: IpAddr, ttl_s: u32, query: Option<&[u8]>) -> Vec<u8> {
-    let mut answer = message().question();
+    let mut answer = builder().question();
     if let Some(query) = query.and_then(|query| Message::from_slice(query).ok()) {
         answer.header_mut().set_id(query.header().id());
         for question in query.question().flatten() {
@@ -138,7 +138,7 @@ mod tests {
     /// Builds the response that avahi sends for two members on one machine.
     fn answer(instances: [(&str, u16); 2]) -> Vec<u8> {
         let name = |text: &str| Name::vec_from_str(&text.replace(' ', "\\ ")).expect("it is a name");
-        let mut packet = message().answer();
+        let mut packet = builder().answer();
         packet.header_mut().set_qr(true);
         for (instance, port) in instances {
             let owner = name(&format!("{instance}.{SERVICE_TYPE}.local"));
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn ports_of_all_members_on_a_machine() {
         assert_eq!(ports(&answer([("hall", 2380), ("hall #2", 2390)])), [2380, 2390]);
-        assert!(ports(&query()).is_empty(), "a question has no answer");
+        assert!(ports(&member_query()).is_empty(), "a question has no answer");
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! Accepts incoming connections and dispatches them by purpose. A connection is a *stranger* until the other side has
+//! Accepts incoming connections and dispatches them by purpose. A connection is *pending* until the other side has
 //! completed the TLS handshake and sent its greeting.
 //!
-//! A stranger that sends invalid data is disconnected without a response. If a valid greeting is rejected, the response
-//! gives the reason.
+//! A pending connection that sends invalid data is closed without a response. If a valid greeting is rejected, the
+//! response gives the reason.
 
 use std::{
     io,
@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(super) async fn accept(shared: Rc<Shared>, listener: PeerListener) {
     loop {
         match listener.socket.accept().await {
-            Ok((socket, address)) => take_in(&shared, socket, plain(address), listener.is_tls),
+            Ok((socket, address)) => take_in(&shared, socket, address, listener.is_tls),
             // The caller gave up before the connection was accepted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
@@ -42,22 +42,17 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: PeerListener) {
     }
 }
 
-/// On `[::]`, IPv4 callers appear with IPv6-mapped addresses.
-fn plain(address: SocketAddr) -> SocketAddr {
-    SocketAddr::new(address.ip().to_canonical(), address.port())
-}
-
 fn take_in(shared: &Rc<Shared>, socket: Async<TcpStream>, address: SocketAddr, is_tls: bool) {
+    // On `[::]`, IPv4 callers appear with IPv6-mapped addresses.
+    let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     shared.totals.borrow_mut().accepted += 1;
     let mut strangers = shared.strangers.borrow_mut();
     let number = strangers.next();
     let task = shared.executor.spawn(serve(shared.clone(), number, socket, address, is_tls));
-    let goes = strangers.add(address.ip(), task);
-    if goes.is_some() {
+    // Dropping the evicted task cancels it and closes its socket.
+    if strangers.add(address.ip(), task).is_some() {
         shared.totals.borrow_mut().strangers_pushed_out += 1;
     }
-    // Dropping the task cancels it and closes its socket.
-    drop(goes);
 }
 
 async fn serve(shared: Rc<Shared>, number: u64, socket: Async<TcpStream>, address: SocketAddr, is_tls: bool) {
@@ -77,12 +72,12 @@ async fn serve(shared: Rc<Shared>, number: u64, socket: Async<TcpStream>, addres
                 _ => shared.warn(&text),
             }
         }
-        // From here on the connection no longer counts as a stranger.
+        // From here on the connection no longer counts as pending.
         Ok((stream, theirs)) if Purpose::LANES.contains(&theirs.purpose) => {
             leave();
             greeted(&shared, stream, theirs, address).await;
         }
-        // Other connections count as strangers until they close, or until they prove that they may join.
+        // Other connections count as pending until they close, or until they prove that they may join.
         Ok((stream, theirs)) if theirs.purpose == Purpose::Join => {
             Joining { shared: &shared, theirs: &theirs, address }.run(stream, leave).await;
             leave();
@@ -100,6 +95,7 @@ async fn serve(shared: Rc<Shared>, number: u64, socket: Async<TcpStream>, addres
     }
 }
 
+/// Stops counting a connection as pending, so that it can no longer be evicted.
 fn no_stranger(shared: &Shared, number: u64) {
     if let Some(task) = shared.strangers.borrow_mut().remove(number) {
         task.detach();
@@ -113,6 +109,7 @@ async fn meet(shared: &Shared, socket: Async<TcpStream>, is_tls: bool) -> io::Re
     Ok((stream, theirs))
 }
 
+/// Accepts or rejects a member's urgent or bulk connection. If it is accepted, runs its session.
 async fn greeted(shared: &Rc<Shared>, mut stream: Stream, theirs: Greeting, address: SocketAddr) {
     let verdict = shared.judge(&theirs, &stream);
     if verdict.is_none()

@@ -3,7 +3,7 @@
 //! ```text
 //!   Peers::send --> Peer --+--> Lane urgent: Queue --> session ==> TCP or TLS ==> its board
 //!                          +--> Lane bulk:   Queue --> session ==> TCP or TLS ==>
-//!   Peers::take <-- Inbox <----------------------------- session <== both ways
+//!   Peers::take_events <-- Inbox <---------------------- session <== both ways
 //! ```
 //!
 //! | layer, from the top | holds |
@@ -64,9 +64,9 @@ pub use self::{
     link::{LocalBoxFuture, PeerEvent, PeerFigures, PeerListener, PeerReach, Reception, RoundTrips, Totals},
     peers::{Options, Peers},
     protocol::{
-        BadFrame, BadGreeting, Bye, CaKey, FRAME_HEADER_BYTES, Frame, GREETING_BYTES, GREETING_BYTES_MAX,
-        GREETING_HEAD_BYTES, Greeting, JoinAnswer, JoinFrame, JoinRequest, Limits, ListedMember,
-        ListenerRequest, MemberList, NoProof, Purpose, Refusal, VERSIONS, join_proof::Known,
+        BadFrame, BadGreeting, Bye, CaKey, FRAME_HEADER_BYTES, Frame, GREETING_BYTES, Greeting, JoinAnswer,
+        JoinFrame, JoinRequest, Limits, ListedMember, ListenerRequest, MemberList, NoProof, Purpose, Refusal,
+        join_proof::Known,
     },
     tls::{BoardTls, CaCopy, ListenerTls, NextKey, Tls, TlsFiles},
 };

@@ -84,11 +84,8 @@ impl Peers {
     }
 
     fn accept(&self, listeners: Vec<PeerListener>) {
-        let accepting = |listener| {
-            let accepting = accept::accept(self.shared.clone(), listener);
-            self.shared.executor.spawn(accepting)
-        };
-        *self.accepting.borrow_mut() = listeners.into_iter().map(accepting).collect();
+        let spawn = |listener| self.shared.executor.spawn(accept::accept(self.shared.clone(), listener));
+        *self.accepting.borrow_mut() = listeners.into_iter().map(spawn).collect();
     }
 
     /// Replaces the listeners and the TLS identity, without affecting existing connections. Blocks on file I/O. Fails
@@ -198,11 +195,9 @@ impl Peers {
     fn end_others(&self, stay: &BTreeSet<NodeId>) {
         let shared = &self.shared;
         let is_removed = |id: &NodeId| shared.removed.borrow().contains(id);
-        let stays = |id: &NodeId, peer: &Peer| {
-            stay.contains(id) || (peer.is_guest.get() && shared.takes_guests.get() && !is_removed(id))
-        };
         shared.peers.borrow_mut().retain(|id, peer| {
-            let stays = stays(id, peer);
+            let is_guest = peer.is_guest.get() && shared.takes_guests.get() && !is_removed(id);
+            let stays = stay.contains(id) || is_guest;
             if !stays {
                 peer.end(if is_removed(id) { Bye::Removed } else { Bye::NotMember });
             }
@@ -258,7 +253,7 @@ impl Peers {
         self.accepting.borrow_mut().clear();
         self.end_all();
         let gone = async {
-            while self.is_connected() {
+            while self.shared.peers.borrow().values().any(|peer| !peer.connections().is_empty()) {
                 Timer::after(BYE_TIMEOUT / 100).await;
             }
         };
@@ -268,15 +263,11 @@ impl Peers {
     fn end_all(&self) {
         self.shared.is_stopping.set(true);
         self.shared.strangers.borrow_mut().clear();
-        // The reception may hold a reference to `Peers`, so drop it to break the cycle.
+        // The join handler may hold a reference to `Peers`, so drop it to break the cycle.
         self.shared.reception.borrow_mut().take();
         for peer in self.shared.peers.borrow().values() {
             peer.end(Bye::Stopping);
         }
-    }
-
-    fn is_connected(&self) -> bool {
-        self.shared.peers.borrow().values().any(|peer| !peer.connections().is_empty())
     }
 }
 

@@ -7,9 +7,8 @@
 //!   NAME/9      created at revision 16    waits until the key of revision 15 is deleted
 //! ```
 //!
-//! Each lease has one key under a name, ending in the lease ID in hexadecimal. The oldest key is the holder (it "has
-//! its turn"). The keys and their order are the same as in etcd, so clients that run the recipe themselves share the
-//! same queue.
+//! Each lease has one key under a name, ending in the lease ID in hexadecimal. The oldest key is the holder. The keys
+//! and their order are the same as in etcd, so clients that run the recipe themselves share the same queue.
 //!
 //! - Each waiter watches only the key before its own, so a release wakes one client, however many are waiting.
 //! - A key becomes the holder only if a read still finds it after all older keys were deleted. So an expired or revoked

@@ -50,7 +50,7 @@ impl Place {
             failure: vec![TxnOp::Range(range)],
         };
         let applied = member.propose(Command::Txn(txn)).await?;
-        let TxnOutcome { revision, succeeded, .. } = *outcome(&applied);
+        let TxnOutcome { revision, succeeded, .. } = *txn_outcome(&applied);
         let found = if succeeded { None } else { Some(read(member, &applied).await?) };
         let created = found.as_ref().map_or(revision, |record| record.create);
         let found = found.map(|record| record.value);
@@ -179,11 +179,11 @@ pub(super) async fn only_if(
     op: TxnOp,
 ) -> Result<(bool, Revision), Error> {
     let txn = TxnRequest { compare, success: vec![op], failure: Vec::new() };
-    let TxnOutcome { succeeded, revision, .. } = *outcome(&member.propose(Command::Txn(txn)).await?);
+    let TxnOutcome { succeeded, revision, .. } = *txn_outcome(&member.propose(Command::Txn(txn)).await?);
     Ok((succeeded, revision))
 }
 
-fn outcome(applied: &Applied) -> &TxnOutcome {
+fn txn_outcome(applied: &Applied) -> &TxnOutcome {
     match &applied.outcome {
         Outcome::Txn(outcome) => outcome,
         outcome => unreachable!("a transaction led to {outcome:?}"),
@@ -192,7 +192,7 @@ fn outcome(applied: &Applied) -> &TxnOutcome {
 
 /// Reads the existing key that the transaction of `take` found.
 async fn read(member: &Member, applied: &Applied) -> Result<RevRecord, Error> {
-    let [TxnPart::Range { range, .. }] = &outcome(applied).parts[..] else {
+    let [TxnPart::Range { range, .. }] = &txn_outcome(applied).parts[..] else {
         unreachable!("a read led to {:?}", applied.outcome)
     };
     let row = first_row(member.range_at(range.clone()).await?).await?;

@@ -13,7 +13,7 @@
 //!
 //! The requester verifies the received key against `ca.crt` (`BoardTls::keep_ca_key`).
 
-use std::{io, path::PathBuf, rc::Rc};
+use std::{io, rc::Rc};
 
 use solder_base::types::{Bytes, NodeId};
 
@@ -45,7 +45,7 @@ pub(crate) async fn ask(shared: Rc<Shared>, only: Option<NodeId>) -> Result<Keys
 /// Serves a request for the keys. The caller must apply a timeout.
 pub(crate) async fn answer(shared: &Shared, stream: Stream, theirs: &Greeting) {
     let verdict = shared.judge_member(theirs, &stream, true);
-    let keys = if verdict.is_none() { keys(shared.board()).await } else { None };
+    let keys = if verdict.is_none() { keys(shared).await } else { None };
     // The member table may have changed meanwhile.
     let verdict = shared.judge_member(theirs, &stream, keys.is_some());
     let mine = shared.greeting(theirs.from, Purpose::CaKey, verdict);
@@ -70,14 +70,13 @@ pub(crate) async fn answer(shared: &Shared, stream: Stream, theirs: &Greeting) {
     stream::finish(stream, &bytes).await;
 }
 
-/// Reads the keys from the folder in another thread, as the disk may be slow.
-async fn keys(folder: Option<PathBuf>) -> Option<Keys> {
-    let folder = folder?;
-    match smol::unblock(move || BoardTls::open(&folder)).await {
-        Ok(board) => board.and_then(|board| Some((board.ca_key()?, board.https_ca_key()))),
-        Err(error) => {
-            log::warn!("{error}");
-            None
-        }
-    }
+async fn keys(shared: &Shared) -> Option<Keys> {
+    let identity = load_identity(shared).await.inspect_err(|error| log::warn!("{error}")).ok()??;
+    Some((identity.ca_key()?, identity.https_ca_key()))
+}
+
+/// Reads this board's key directory on another thread, because the disk may be slow.
+pub(super) async fn load_identity(shared: &Shared) -> Result<Option<BoardTls>, String> {
+    let Some(folder) = shared.board() else { return Ok(None) };
+    smol::unblock(move || BoardTls::open(&folder)).await
 }

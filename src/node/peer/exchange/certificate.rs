@@ -13,7 +13,7 @@ use std::{io, path::PathBuf, rc::Rc};
 
 use solder_base::types::{Bytes, NodeId};
 
-use super::voters;
+use super::{ca_key::load_identity, voters};
 use crate::peer::{
     link::{Shared, read_frame, write_frame, write_greeting},
     protocol::{CA_BYTES_MAX, Frame, Greeting, Purpose},
@@ -34,10 +34,8 @@ pub(crate) async fn ask(shared: Rc<Shared>, request: Frame) -> Result<Bytes, Str
 
 /// Serves a certificate request. The caller must apply a timeout.
 pub(crate) async fn answer(shared: &Shared, mut stream: Stream, theirs: &Greeting) {
-    let has_ca = match shared.judge_member(theirs, &stream, true) {
-        None => has_ca(shared.board()).await,
-        Some(_) => false,
-    };
+    let has_ca = shared.judge_member(theirs, &stream, true).is_none()
+        && matches!(load_identity(shared).await, Ok(Some(identity)) if identity.has_ca_key());
     let verdict = shared.judge_member(theirs, &stream, has_ca);
     let mine = shared.greeting(theirs.from, Purpose::Certificate, verdict);
     if let Some(reason) = verdict {
@@ -69,17 +67,10 @@ async fn certify(shared: &Shared, stream: &mut Stream, theirs: &Greeting) -> Res
     Ok(())
 }
 
-/// Reads the folder in another thread, as the disk may be slow.
-async fn has_ca(folder: Option<PathBuf>) -> bool {
-    let Some(folder) = folder else { return false };
-    let board = smol::unblock(move || BoardTls::open(&folder)).await;
-    board.is_ok_and(|board| board.is_some_and(|board| board.has_ca_key()))
-}
-
 /// Signs on another thread, because signing is slow on a small board.
 async fn made(folder: Option<PathBuf>, asked: Frame, member: NodeId) -> Result<Bytes, String> {
     let folder = folder.ok_or("this board has no keys")?;
-    let made = smol::unblock(move || {
+    let signing = smol::unblock(move || {
         let board = BoardTls::open(&folder)?.ok_or("this board's keys are missing")?;
         match &asked {
             Frame::Certify(public_key) => board.certify(public_key, member),
@@ -87,5 +78,5 @@ async fn made(folder: Option<PathBuf>, asked: Frame, member: NodeId) -> Result<B
             _ => Err("it did not name a key".into()),
         }
     });
-    made.await
+    signing.await
 }

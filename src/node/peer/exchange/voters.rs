@@ -26,21 +26,20 @@ pub(crate) async fn ask<T>(
     for peer in peers {
         let urls = peer.urls.borrow().clone();
         for url in urls {
-            let found = dial::look_up(&shared.lookups, &url).await;
-            let asked = match dial::connect(shared, &peer, purpose, &url, found).await {
-                Ok((mut stream, _)) => {
-                    let asking = async {
-                        let told = ask_on(&mut stream).await.map_err(|error| dial::explain(&url, &error))?;
-                        // The answer has arrived, so errors of closing do not matter.
-                        let _ = stream.close().await;
-                        Ok(told)
-                    };
-                    let told = in_time(shared.limits.greeting_timeout, asking).await;
-                    told.unwrap_or_else(|| Err(format!("{url}: no answer in time")))
-                }
-                Err(trouble) => Err(trouble.explain(&url)),
+            let attempt = async {
+                let found = dial::look_up(&shared.lookups, &url).await;
+                let connected = dial::connect(shared, &peer, purpose, &url, found).await;
+                let (mut stream, _) = connected.map_err(|trouble| trouble.explain(&url))?;
+                let asking = async {
+                    let told = ask_on(&mut stream).await.map_err(|error| dial::explain(&url, &error))?;
+                    // The response has arrived, so errors while closing do not matter.
+                    let _ = stream.close().await;
+                    Ok(told)
+                };
+                let told = in_time(shared.limits.greeting_timeout, asking).await;
+                told.unwrap_or_else(|| Err(format!("{url}: no answer in time")))
             };
-            match asked {
+            match attempt.await {
                 Ok(told) => return Ok(told),
                 Err(trouble) => troubles.push(trouble),
             }

@@ -32,17 +32,18 @@ pub(crate) struct Connection {
     /// The longest payload that the other side accepts.
     pub(crate) frame_bytes_max: u32,
     pub(super) capabilities: Capabilities,
-    /// The other side has sent a ping since the last beat.
+    /// The other side has sent a ping since the last tick.
     pub(crate) was_pinged: Cell<bool>,
     /// Raised when there is something to write.
     pub(crate) work: Signal,
     pub(super) ending: Signal,
     bye: Cell<Option<Bye>>,
-    ping: Cell<Option<u64>>,
+    queued_ping: Cell<Option<u64>>,
     pub(super) pong: Cell<Option<u64>>,
+    /// The number of the last ping that was sent, and when.
     asked: Cell<Option<(u64, Instant)>>,
     pings: Cell<u64>,
-    /// A message was sent or received since the last beat.
+    /// A message was sent or received since the last tick.
     pub(super) has_moved: Cell<bool>,
     idle_beats: Cell<u32>,
     /// The values of `Memory::is_of_two` and `Memory::is_old` that the other side was last sent.
@@ -84,7 +85,7 @@ impl Connection {
 
     /// Queues a ping for the next write. It replaces any ping that is still queued.
     pub(crate) fn ask(&self, number: u64) {
-        self.ping.set(Some(number));
+        self.queued_ping.set(Some(number));
         self.work.raise();
     }
 
@@ -101,7 +102,7 @@ impl Connection {
     }
 
     pub(super) fn take_ping(&self) -> Option<u64> {
-        let number = self.ping.take()?;
+        let number = self.queued_ping.take()?;
         self.asked.set(Some((number, Instant::now())));
         Some(number)
     }

@@ -8,7 +8,6 @@
 //! A backoff or name lookup is cut short if the peer connects to this board or gets a new address.
 
 use std::{
-    borrow::Cow,
     io,
     net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs},
     rc::Rc,
@@ -40,6 +39,7 @@ use crate::peer::{
 pub(crate) enum Trouble {
     #[from]
     Link(io::Error),
+    /// The greetings were not exchanged in time.
     Late,
     /// The peer's data directory has changed. The peer learns this from its own connection attempts.
     Wiped,
@@ -78,10 +78,10 @@ impl Trouble {
 }
 
 /// Returns the error's text. Replaces rustls's message for a missing `close_notify`, which is a link to its manual.
-pub(crate) fn words(error: &io::Error) -> Cow<'static, str> {
+pub(crate) fn words(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the connection was closed there".into(),
-        _ => error.to_string().into(),
+        _ => error.to_string(),
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn explain(url: &Url, error: &io::Error) -> String {
     format!("{url}: {}{advice}", words(error))
 }
 
-/// Keeps the lane connected as long as that is needed.
+/// Keeps the lane connected for as long as it is needed, and reconnects after failures.
 pub(crate) async fn keep(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     // Most pairs of boards never connect, so allocate the large future only when it is needed.
     until_wanted(&peer, peer.lane(purpose)).await;
@@ -111,7 +111,8 @@ async fn keep_connecting(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     let mut attempt = 0;
     loop {
         until_wanted(&peer, lane).await;
-        let Some(url) = url(&peer, attempt) else { continue };
+        let index = attempt % peer.urls.borrow().len().max(1);
+        let Some(url) = peer.urls.borrow().get(index).cloned() else { continue };
         let is_changed = returning(lane.again.raised(), None);
         let Some(found) = or(async { Some(look_up(&shared.lookups, &url).await) }, is_changed).await else {
             continue;
@@ -169,12 +170,7 @@ async fn until_wanted(peer: &Peer, lane: &Lane) {
     }
 }
 
-fn url(peer: &Peer, attempt: usize) -> Option<Url> {
-    let urls = peer.urls.borrow();
-    urls.get(attempt % urls.len().max(1)).cloned()
-}
-
-/// Handles a failed attempt. A repeated failure is logged only once.
+/// Handles a failed attempt. `said` holds the last warning, so that a repeated failure is logged only once.
 fn failed(shared: &Shared, peer: &Peer, lane: &Lane, url: &Url, trouble: &Trouble, said: &mut String) {
     peer.counted.borrow_mut().dials_failed += 1;
     if !lane.is_connected() {
@@ -210,9 +206,8 @@ pub(crate) async fn connect(
     url: &Url,
     found: io::Result<Vec<SocketAddr>>,
 ) -> Result<(Stream, Greetings), Trouble> {
-    within(shared.limits.greeting_timeout, greet(shared, peer, purpose, url, &found?))
-        .await
-        .ok_or(Trouble::Late)?
+    let timeout = shared.limits.greeting_timeout;
+    within(timeout, greet(shared, peer, purpose, url, &found?)).await.ok_or(Trouble::Late)?
 }
 
 async fn greet(

@@ -110,7 +110,7 @@ mod tests {
     use crate::peer::link::connection::Greetings;
 
     fn connection(number: u64, is_dialled: bool) -> Rc<Connection> {
-        let theirs = crate::peer::link::shared::nobody(Purpose::Urgent, 0);
+        let theirs = crate::peer::protocol::Greeting::anonymous(Purpose::Urgent, 0);
         Rc::new(Connection::new(number, is_dialled, &Greetings { mine: theirs, theirs }, None))
     }
 

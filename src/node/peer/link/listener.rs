@@ -28,8 +28,8 @@ impl PeerListener {
     }
 
     fn with(url: &Url, listen: fn(SocketAddr) -> io::Result<TcpListener>) -> Result<PeerListener, String> {
-        let bound = bind(url, listen)
-            .map_err(|error| system::explain_bind_error(url, "--listen-peer-urls", &error))?;
+        let explain = |error| system::explain_bind_error(url, "--listen-peer-urls", &error);
+        let bound = bind(url, listen).map_err(explain)?;
         if !url.is_tls && !url.is_loopback() {
             log::warn!(
                 "peers are listened to at {url} without TLS: any machine that reaches it can read and change everything; use \

@@ -2,6 +2,7 @@
 
 mod connection;
 pub(super) mod dial;
+mod framing;
 mod inbox;
 mod lane;
 mod listener;
@@ -16,8 +17,9 @@ mod strangers;
 
 pub(super) use self::{
     connection::Greetings,
+    framing::{greet_as_nobody, read_frame, read_greeting, write_frame, write_greeting},
     peer::Peer,
-    shared::{Shared, greet_as_nobody, read_frame, read_greeting, write_frame, write_greeting},
+    shared::Shared,
 };
 pub use self::{
     inbox::PeerEvent,

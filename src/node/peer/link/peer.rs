@@ -37,6 +37,7 @@ use crate::peer::{
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
     pub(crate) urls: RefCell<Vec<Url>>,
+    /// Keep the urgent connection open even when it is idle.
     pub(crate) is_kept: Cell<bool>,
     pub(crate) kept_since: Cell<Instant>,
     /// The random ID of the peer's data directory, or 0 if unknown. It never changes, because a board with a wiped disk
@@ -49,7 +50,7 @@ pub(crate) struct Peer {
     key: RefCell<Bytes>,
     /// The peer is a voter or about to become one, according to the member table.
     pub(crate) votes: Cell<bool>,
-    /// The bulk connection is kept, too.
+    /// Keep the bulk connection open too, because the peer sends its store to this board.
     pub(crate) fills: Cell<bool>,
     /// The peer has not appeared in any member table on this board.
     pub(crate) is_guest: Cell<bool>,
@@ -122,8 +123,7 @@ impl Peer {
     /// Closes connections from earlier runs of the peer's process. Their unread messages are discarded, because the
     /// process that sent them can no longer learn the outcome.
     pub(crate) fn has_started(&self, start: Start) {
-        let outdated = |connection: &Rc<Connection>| connection.start != start;
-        self.connections().iter().filter(|it| outdated(it)).for_each(|it| it.end(Bye::Replaced));
+        self.connections().iter().filter(|old| old.start != start).for_each(|old| old.end(Bye::Replaced));
     }
 
     /// Records the peer's current `Start` once it has sent a frame, which shows that it has read this board's greeting.
@@ -134,6 +134,7 @@ impl Peer {
         }
     }
 
+    /// Updates `memory` with the promises in a Raft message from the peer.
     pub(super) fn has_said(&self, envelope: &Envelope, term_start: Option<EntryId>) {
         let mut memory = self.memory.get();
         memory.hear(envelope, term_start);
@@ -174,8 +175,7 @@ impl Peer {
     }
 
     pub(crate) fn send(&self, message: PeerMessage) {
-        let purpose = self.purpose_of(&message);
-        self.lane(purpose).push(message);
+        self.lane(self.purpose_of(&message)).push(message);
     }
 
     fn purpose_of(&self, message: &PeerMessage) -> Purpose {

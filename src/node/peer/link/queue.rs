@@ -21,11 +21,11 @@
 //! Raft's flow control need not know how full this queue is. Its window counts all unacknowledged data, including what
 //! is queued here.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, mem::discriminant};
 
 use solder_core::{
     raft::{Envelope, Message, Relay},
-    replica::{PeerMessage, TransferMessage},
+    replica::PeerMessage,
 };
 
 use crate::peer::protocol::wire_bytes;
@@ -148,7 +148,7 @@ fn is_control(message: &PeerMessage) -> bool {
 fn same_kind(new: &PeerMessage, old: &PeerMessage) -> bool {
     match (new, old) {
         (PeerMessage::Raft(new), PeerMessage::Raft(old)) => {
-            std::mem::discriminant(&new.message) == std::mem::discriminant(&old.message)
+            discriminant(&new.message) == discriminant(&old.message)
         }
         _ => false,
     }
@@ -158,10 +158,11 @@ fn same_kind(new: &PeerMessage, old: &PeerMessage) -> bool {
 fn replaces(new: &PeerMessage, old: &PeerMessage) -> bool {
     match (new, old) {
         (PeerMessage::Raft(new), PeerMessage::Raft(old)) => replaces_raft(new, old),
+        // A transfer has only one chunk in flight, so a newer message of the same kind is for that chunk or a later one.
         (
             PeerMessage::Transfer { session: new_session, message: new, .. },
             PeerMessage::Transfer { session: old_session, message: old, .. },
-        ) => new_session == old_session && replaces_transfer(new, old),
+        ) => new_session == old_session && discriminant(new) == discriminant(old),
         _ => false,
     }
 }
@@ -189,16 +190,11 @@ fn replaces_raft(new: &Envelope, old: &Envelope) -> bool {
     }
 }
 
-/// A transfer has only one chunk in flight, so a newer message of the same kind is about the same chunk or a later one.
-fn replaces_transfer(new: &TransferMessage, old: &TransferMessage) -> bool {
-    std::mem::discriminant(new) == std::mem::discriminant(old)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use solder_base::types::{Bytes, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term};
-    use solder_core::replica::Session;
+    use solder_core::replica::{Session, TransferMessage};
 
     impl Queue {
         /// The number of control messages, the number of data messages, and the bytes of the data messages.

@@ -42,8 +42,7 @@ impl Peer {
     /// Replaces the peer's URLs. Returns whether they changed.
     pub(crate) fn set_urls(&self, urls: Vec<Url>) -> bool {
         self.failures.borrow_mut().retain(|(at, _)| urls.contains(at));
-        let before = self.urls.replace(urls);
-        before != *self.urls.borrow()
+        self.urls.replace(urls) != *self.urls.borrow()
     }
 
     /// Keeps the reason of a failed attempt, one for each address.

@@ -1,4 +1,4 @@
-//! The interface to the part of a member that admits boards.
+//! The trait through which the transport passes join requests to the member, which decides whether to admit a board.
 
 use std::pin::Pin;
 

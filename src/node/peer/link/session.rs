@@ -1,9 +1,9 @@
 //! Runs an established connection after the greetings, reading and writing frames concurrently.
 //!
 //! ```text
-//!   lane's queue --gather--> one write of many frames --> stream
+//!   lane's queue --batch---> one write of many frames --> stream
 //!   pings, pongs, bye --^
-//!   stream --> input --> frames --> inbox, pongs, the peer's bye
+//!   stream --> buffer --> frames --> inbox, pongs, the peer's bye
 //! ```
 //!
 //! To close a connection, a side sends `Bye` with a reason, shuts down its write half, and briefly waits for the other
@@ -34,6 +34,7 @@ enum End {
     Ours,
     /// The other side closed it, or its process ended.
     Closed,
+    /// The other side sent `Bye`.
     Said(Bye),
     Malformed(BadFrame),
     /// A message that does not belong on this connection.
@@ -103,11 +104,10 @@ impl Session<'_> {
     /// Returns a reason to close the session immediately. Since the greeting, the member table may have changed or
     /// shutdown may have begun.
     fn is_too_late(&self) -> Option<Bye> {
-        let is_known = self.shared.peer(self.peer.id).is_some_and(|known| Rc::ptr_eq(&known, self.peer));
         match () {
             () if self.shared.is_stopping.get() => Some(Bye::Stopping),
             () if self.shared.removed.borrow().contains(&self.peer.id) => Some(Bye::Removed),
-            () if !is_known => Some(Bye::NotMember),
+            () if !self.shared.is_current(self.peer) => Some(Bye::NotMember),
             () if !self.peer.is_key(self.connection.shown.as_ref()) => Some(Bye::WrongKey),
             () => None,
         }
@@ -124,6 +124,7 @@ impl Session<'_> {
         self.shared.forget(self.peer);
     }
 
+    /// Logs why the session ended, and notifies the engine. `is_last`: the lane has no other connection.
     fn tell(&self, end: &End, is_last: bool) {
         let (id, purpose) = (self.peer.id, self.lane.purpose);
         match end {
@@ -201,10 +202,7 @@ impl Session<'_> {
         if self.lane.purpose == Purpose::Urgent && self.connection.is_news(&memory) {
             self.put(&Frame::Reminder(memory), out);
         }
-        let mut messages = 0;
-        if self.lane.sends_on(self.connection.number) {
-            messages = self.gather_messages(out);
-        }
+        let messages = if self.lane.sends_on(self.connection.number) { self.gather_messages(out) } else { 0 };
         if let Some(number) = self.connection.take_ping() {
             self.put(&Frame::Ping { number }, out);
         }
@@ -231,6 +229,7 @@ impl Session<'_> {
         messages
     }
 
+    /// Appends a frame to `out`. Returns false if the frame is too large for the peer, and was dropped.
     fn put(&self, frame: &Frame, out: &mut Vec<u8>) -> bool {
         match frame.encode(out, self.connection.frame_bytes_max) {
             Ok(()) => true,
@@ -276,9 +275,8 @@ impl Session<'_> {
     async fn read_on(&self, reader: &mut ReadHalf<Stream>, input: &mut Input) -> End {
         let bytes_max = self.shared.limits.frame_bytes_max;
         loop {
-            match self.take_frames(input, bytes_max).await {
-                Ok(()) => {}
-                Err(end) => return end,
+            if let Err(end) = self.take_frames(input, bytes_max).await {
+                return end;
             }
             if let Err(error) = input.make_room(bytes_max) {
                 return End::Malformed(error);
@@ -299,16 +297,12 @@ impl Session<'_> {
         while let Some((frame, length)) = Frame::decode(input.unread(), bytes_max).map_err(End::Malformed)? {
             input.taken += length;
             self.peer.knows_greeting(self.connection);
-            match frame {
-                Frame::Message(message) => self.received(message, length as u64)?,
-                Frame::Reminder(memory) => self.reminded(memory, length as u64),
-                _ => {
-                    self.answer(frame)?;
-                    continue;
-                }
+            let is_for_inbox = matches!(frame, Frame::Message(_) | Frame::Reminder(_));
+            self.handle_frame(frame, length as u64)?;
+            if is_for_inbox {
+                has_message = true;
+                self.shared.inbox.room().await;
             }
-            has_message = true;
-            self.shared.inbox.room().await;
         }
         // Lets other tasks run, however fast this peer sends.
         if has_message {
@@ -342,19 +336,17 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn answer(&self, frame: Frame) -> Result<(), End> {
+    fn handle_frame(&self, frame: Frame, bytes: u64) -> Result<(), End> {
         match frame {
+            Frame::Message(message) => self.received(message, bytes)?,
+            Frame::Reminder(memory) => self.reminded(memory, bytes),
             Frame::Ping { number } => self.connection.answer(number),
-            Frame::Pong { number } => {
-                let took = self.connection.answered(number);
-                match self.lane.purpose {
-                    Purpose::Urgent => {
-                        took.into_iter().for_each(|took| self.peer.ping_answered(took));
-                    }
-                    // Only pings in the bulk lane carry an Append's number.
-                    _ => self.peer.bulk_arrived(number),
-                }
-            }
+            Frame::Pong { number } => match (self.lane.purpose, self.connection.answered(number)) {
+                (Purpose::Urgent, Some(round_trip)) => self.peer.ping_answered(round_trip),
+                (Purpose::Urgent, None) => {}
+                // Only pings in the bulk lane carry an Append's number.
+                _ => self.peer.bulk_arrived(number),
+            },
             Frame::Bye(why) => return Err(End::Said(why)),
             // These frames belong on `exchange` connections.
             Frame::MemberList(_)
@@ -363,7 +355,6 @@ impl Session<'_> {
             | Frame::Certify(_)
             | Frame::CertifyListener(_)
             | Frame::Certificate(_) => return Err(End::Foreign),
-            Frame::Message(_) | Frame::Reminder(_) => unreachable!("taken by `received`"),
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
-    fmt, io,
+    io,
     net::TcpStream,
     path::PathBuf,
     rc::Rc,
@@ -12,7 +12,6 @@ use std::{
 };
 
 use async_io::Async;
-use futures_lite::io::AsyncReadExt;
 use smol::{LocalExecutor, Task, lock::Semaphore};
 use solder_base::{
     input::Url,
@@ -25,12 +24,10 @@ use super::{
 };
 use crate::peer::{
     protocol::{
-        BadGreeting, FRAME_HEADER_BYTES, Frame, GREETING_BYTES_MAX, GREETING_HEAD_BYTES, Greeting,
-        JOINERS_MAX, LOOKUPS_MAX, Limits, ListedMember, MEMBER_LIST_BYTES_MAX, MemberList, Purpose, Refusal,
-        VERSIONS, WARN_EVERY,
+        Greeting, JOINERS_MAX, LOOKUPS_MAX, Limits, ListedMember, MemberList, Purpose, Refusal, WARN_EVERY,
         greeting_check::{self, Known},
     },
-    tls::{Handshaker, Shown, Stream, handshake, stream::send, verifier},
+    tls::{Handshaker, Shown, Stream, handshake, verifier},
 };
 
 /// This board's identity, peers, inbox and limits, shared by the accept, dial and session tasks.
@@ -38,13 +35,16 @@ pub(crate) struct Shared {
     pub(crate) cluster: ClusterId,
     pub(crate) me: NodeId,
     incarnation: u64,
+    /// Identifies the current run of this process.
     pub(crate) start: Start,
     /// The last entry of this board's Raft log.
     pub(crate) last: Cell<EntryId>,
     pub(crate) last_candidacy: Cell<Term>,
     /// The first entry of the latest term in which this board has led.
     pub(crate) term_start: Cell<Option<EntryId>>,
+    /// The voters, if there are exactly two.
     pub(crate) two_voters: Cell<Option<[NodeId; 2]>>,
+    /// This board's storage was rolled back, so it does not vote.
     pub(crate) is_old: Cell<bool>,
     pub(crate) limits: Limits,
     pub(crate) executor: Rc<LocalExecutor<'static>>,
@@ -60,6 +60,7 @@ pub(crate) struct Shared {
     pub(crate) is_led: Cell<bool>,
     pub(crate) strangers: RefCell<Strangers<Task<()>>>,
     pub(crate) is_stopping: Cell<bool>,
+    /// Permits for DNS lookups.
     pub(crate) lookups: Arc<Semaphore>,
     pub(crate) rng: RefCell<fastrand::Rng>,
     pub(crate) totals: RefCell<Totals>,
@@ -125,10 +126,11 @@ impl Shared {
             is_led: self.is_led.get(),
             start: self.start,
             memory: self.memory_of(to),
-            ..nobody(purpose, self.limits.frame_bytes_max)
+            ..Greeting::anonymous(purpose, self.limits.frame_bytes_max)
         }
     }
 
+    /// Returns what this board remembers about member `id`, together with its own Raft state.
     pub(super) fn memory_of(&self, id: NodeId) -> Memory {
         Memory {
             last: self.last.get(),
@@ -140,6 +142,7 @@ impl Shared {
         }
     }
 
+    /// Decides whether to accept a caller. Returns the reason for rejecting it, or `None` to accept it.
     pub(crate) fn judge(&self, theirs: &Greeting, stream: &Stream) -> Option<Refusal> {
         let peers = self.peers.borrow();
         let peer = peers.get(&theirs.from);
@@ -174,8 +177,7 @@ impl Shared {
     /// Whether the stream presented the key that the member table lists for `id`. If no key is listed and boards are
     /// identified by keys, the certificate must have been issued for `id`.
     pub(super) fn is_key_of(&self, id: NodeId, stream: &Stream) -> bool {
-        let listed = self.peer(id).filter(|peer| !peer.is_guest.get() && peer.has_key());
-        match listed {
+        match self.peer(id).filter(|peer| !peer.is_guest.get() && peer.has_key()) {
             Some(member) => member.is_key(stream.shown()),
             None => self.board().is_none() || stream.is_of(id),
         }
@@ -214,8 +216,7 @@ impl Shared {
 
     /// The member that has this key in the member table.
     pub(super) fn member_with(&self, shown: Option<&Shown>) -> Option<NodeId> {
-        let peers = self.peers.borrow();
-        peers.values().find(|peer| peer.has_key() && peer.is_key(shown)).map(|peer| peer.id)
+        self.peers.borrow().values().find(|peer| peer.has_key() && peer.is_key(shown)).map(|peer| peer.id)
     }
 
     /// Returns the peer with this ID. Call it only after accepting the peer's greeting. An unknown ID is added as a
@@ -230,10 +231,14 @@ impl Shared {
         peers.entry(id).or_insert_with(guest).clone()
     }
 
+    /// Whether `peer` is still the entry for its ID. It may have been removed or replaced while a session was running.
+    pub(super) fn is_current(&self, peer: &Rc<Peer>) -> bool {
+        self.peer(peer.id).is_some_and(|current| Rc::ptr_eq(&current, peer))
+    }
+
     /// Removes a guest that has disconnected.
     pub(crate) fn forget(&self, peer: &Rc<Peer>) {
-        let is_known = self.peer(peer.id).is_some_and(|known| Rc::ptr_eq(&known, peer));
-        if is_known && peer.is_guest.get() && peer.connections().is_empty() {
+        if self.is_current(peer) && peer.is_guest.get() && peer.connections().is_empty() {
             self.peers.borrow_mut().remove(&peer.id);
         }
     }
@@ -244,8 +249,7 @@ impl Shared {
         greetings: &Greetings,
         shown: Option<Shown>,
     ) -> Rc<Connection> {
-        let number = self.next_connection.get();
-        self.next_connection.set(number + 1);
+        let number = self.next_connection.replace(self.next_connection.get() + 1);
         Rc::new(Connection::new(number, is_dialled, greetings, shown))
     }
 
@@ -266,14 +270,14 @@ impl Shared {
         }
     }
 
+    /// Called when a member accepts a connection, so that its next rejection is reported again.
     pub(super) fn welcomed_by(&self, by: NodeId) {
         self.told.borrow_mut().remove(&by);
     }
 
     /// Logs a rate-limited warning, for events that any host can trigger repeatedly.
     pub(crate) fn warn(&self, text: &str) {
-        let is_quiet = self.warned_at.get().is_some_and(|at| at.elapsed() < WARN_EVERY);
-        if is_quiet {
+        if self.warned_at.get().is_some_and(|at| at.elapsed() < WARN_EVERY) {
             log::debug!("{text}");
         } else {
             self.warned_at.set(Some(Instant::now()));
@@ -283,88 +287,17 @@ impl Shared {
 
     pub(crate) async fn accept_tls(&self, socket: Async<TcpStream>) -> io::Result<Stream> {
         let tls = self.tls.borrow().clone().ok_or_else(handshake::no_tls)?;
-        Ok(Stream::Tls(Box::new(tls.accept(socket).await?)))
+        tls.accept(socket).await
     }
 
     /// Connects without a certificate, and accepts any CA. The caller must check the key.
     pub(super) async fn connect_unverified(&self, socket: Async<TcpStream>) -> io::Result<Stream> {
         let tls = self.tls.borrow().clone().ok_or_else(handshake::no_tls)?;
-        Ok(Stream::Tls(Box::new(tls.thread.connect(socket, verifier::of_newcomer(None).into()).await?)))
+        tls.thread.connect(socket, verifier::of_newcomer(None).into()).await
     }
 
     pub(crate) async fn connect(&self, socket: Async<TcpStream>, url: &Url) -> io::Result<Stream> {
         let tls = self.tls.borrow().clone();
         handshake::secure(tls.as_deref(), socket, url).await
-    }
-}
-
-pub(crate) async fn read_greeting(stream: &mut Stream) -> io::Result<Greeting> {
-    let bad = |error: BadGreeting| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
-    let mut bytes = [0; GREETING_BYTES_MAX];
-    stream.read_exact(&mut bytes[..GREETING_HEAD_BYTES]).await?;
-    let length = Greeting::length(&bytes).map_err(bad)?;
-    stream.read_exact(&mut bytes[GREETING_HEAD_BYTES..length]).await?;
-    Greeting::decode(&bytes[..length]).map_err(bad)
-}
-
-pub(crate) async fn write_greeting(stream: &mut Stream, greeting: &Greeting) -> io::Result<()> {
-    send(stream, &greeting.encode()).await
-}
-
-/// Reads exactly one frame, without reading ahead.
-pub(crate) async fn read_frame(stream: &mut Stream, bytes_max: u32) -> io::Result<Frame> {
-    let bad = |what: &dyn fmt::Display| io::Error::other(format!("its answer cannot be read: {what}"));
-    let mut bytes = vec![0; FRAME_HEADER_BYTES];
-    stream.read_exact(&mut bytes).await?;
-    let length = Frame::length(&bytes, bytes_max).map_err(|error| bad(&error))?;
-    bytes.resize(length.unwrap_or(FRAME_HEADER_BYTES), 0);
-    stream.read_exact(&mut bytes[FRAME_HEADER_BYTES..]).await?;
-    match Frame::decode(&bytes, bytes_max) {
-        Ok(Some((frame, _))) => Ok(frame),
-        Ok(None) => Err(bad(&"it is shorter than it says")),
-        Err(error) => Err(bad(&error)),
-    }
-}
-
-pub(crate) async fn write_frame(stream: &mut Stream, frame: &Frame, bytes_max: u32) -> io::Result<()> {
-    let mut bytes = Vec::new();
-    frame.encode(&mut bytes, bytes_max).map_err(|error| io::Error::other(error.to_string()))?;
-    send(stream, &bytes).await
-}
-
-/// Exchanges greetings as a non-member. Returns the other side's greeting, or its reason for rejecting.
-pub(crate) async fn greet_as_nobody(
-    stream: &mut Stream,
-    purpose: Purpose,
-) -> io::Result<Result<Greeting, String>> {
-    let mine = nobody(purpose, MEMBER_LIST_BYTES_MAX);
-    write_greeting(stream, &mine).await?;
-    let theirs = read_greeting(stream).await.map_err(|error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => {
-            io::Error::other("the connection was closed without an answer: is its build older than this?")
-        }
-        _ => error,
-    })?;
-    let refusal = greeting_check::of_asking(&mine, &theirs);
-    Ok(refusal.map_or(Ok(theirs), |reason| Err(reason.explain(&mine, &theirs))))
-}
-
-/// Returns the greeting of a non-member, with all IDs set to 0.
-pub(crate) fn nobody(purpose: Purpose, frame_bytes_max: u32) -> Greeting {
-    Greeting {
-        lowest: *VERSIONS.start(),
-        highest: *VERSIONS.end(),
-        purpose,
-        verdict: None,
-        cluster: ClusterId(0),
-        from: NodeId(0),
-        to: NodeId(0),
-        frame_bytes_max,
-        incarnation: 0,
-        known_as: 0,
-        is_led: false,
-        reports_conditions: true,
-        start: Start::NONE,
-        memory: Memory::NONE,
     }
 }

@@ -3,22 +3,22 @@
 //!
 //! ```text
 //! | 0     | 8      | 10     | 12      | 14      | 15      | 16      | 24   | 32 | 40              | 44          |
-//! | magic | length | lowest | highest | purpose | verdict | cluster | from | to | frame_bytes_max | incarnation |
-//! | known_as | is_led | start  | your_start | term | index | last  | flags | last_candidacy | crc32 |
-//! | 52       | 60     | 61     | 77         | 93   | 101   | 109   | 125   | 126            | 134   |
+//! | magic | length | min_v  | max_v   | purpose | refusal | cluster | from | to | frame_bytes_max | incarnation |
+//! | your_incarnation | has_leader | start  | your_start | term | index | last  | flags | last_candidacy | crc32 |
+//! | 52               | 60         | 61     | 77         | 93   | 101   | 109   | 125   | 126            | 134   |
 //!
 //! magic "SolderPe"; all numbers little endian; `length` covers the whole greeting and is 138 in this version.
-//! Version 0.2 ends after `flags`, and version 0.1 may also end after `incarnation` or `is_led`. Newer versions may add
-//! fields before the CRC, which is always last and covers everything before it.
-//! lowest, highest   protocol versions that the sender supports; the highest common one is used
+//! Version 0.2 ends after `flags`, and version 0.1 may also end after `incarnation` or `has_leader`. Newer versions may
+//! add fields before the CRC, which is always last and covers everything before it.
+//! min_v, max_v      protocol versions that the sender supports; the highest common one is used
 //! purpose           0 urgent, 1 bulk, 2 ask: a non-member (cluster, from and to are 0) requests the member list,
 //!                   3 join: a non-member asks to join, 4 authority: a voter requests the CA key,
 //!                   5 certificate: a member requests a certificate
-//! verdict           0 in the first greeting and in a response that accepts; otherwise the reason for rejecting
+//! refusal           0 in the first greeting and in a response that accepts; otherwise the reason for rejecting
 //! frame_bytes_max   the longest frame payload that the sender accepts
 //! incarnation       a random ID created with the sender's data directory; it changes if the disk is wiped
-//! known_as          the receiver's incarnation as the sender knows it; 0: unknown
-//! is_led            1: the sender knows a leader, so its cluster has a quorum
+//! your_incarnation  the receiver's incarnation as the sender knows it; 0: unknown
+//! has_leader        1: the sender knows a leader, so its cluster has a quorum
 //! start             the current run of the sender's process: number and mark, 8 bytes each; 0: not tracked
 //! your_start, term, index   what the sender remembers about the receiver (see `raft::Memory`); 0: nothing
 //! last              the term and index of the last entry in the sender's log
@@ -36,7 +36,7 @@
 //!   05 00 00 00 00 00 00 00 01 00 00 00 00 00 00 00  cluster, from
 //!   02 00 00 00 00 00 00 00 00 00 40 00              to, frame_bytes_max
 //!   09 00 00 00 00 00 00 00                          incarnation
-//!   07 00 00 00 00 00 00 00 01                       known_as, is_led
+//!   07 00 00 00 00 00 00 00 01                       your_incarnation, has_leader
 //!   03 00 00 00 00 00 00 00 33 00 00 00 00 00 00 00  start
 //!   02 00 00 00 00 00 00 00 22 00 00 00 00 00 00 00  your_start
 //!   06 00 00 00 00 00 00 00 28 00 00 00 00 00 00 00  term, index
@@ -60,14 +60,14 @@ const MAGIC: &[u8; 8] = b"SolderPe";
 /// The length of the greeting that this version sends.
 pub const GREETING_BYTES: usize = 138;
 
-/// The longest greeting that a future version may send. No more than this is read from a stranger.
-pub const GREETING_BYTES_MAX: usize = 256;
+/// The longest greeting that a future version may send. No more than this is read from an unknown host.
+pub(crate) const GREETING_BYTES_MAX: usize = 256;
 
 /// The greeting's beginning up to the end of its length field.
-pub const GREETING_HEAD_BYTES: usize = 10;
+pub(crate) const GREETING_HEAD_BYTES: usize = 10;
 
 /// The supported protocol versions. `frame` describes them.
-pub const VERSIONS: RangeInclusive<u16> = 1..=1;
+const VERSIONS: RangeInclusive<u16> = 1..=1;
 
 /// The first message from each side of a connection. The module documentation describes the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +83,7 @@ pub struct Greeting {
     pub incarnation: u64,
     pub known_as: u64,
     pub is_led: bool,
+    /// The sender supports `Question::Conditions`.
     pub reports_conditions: bool,
     /// Identifies the current run of the sender's process.
     pub start: Start,
@@ -275,6 +276,26 @@ pub enum BadGreeting {
 }
 
 impl Greeting {
+    /// Returns the greeting of a non-member, with all IDs set to 0.
+    pub(in crate::peer) fn anonymous(purpose: Purpose, frame_bytes_max: u32) -> Greeting {
+        Greeting {
+            lowest: *VERSIONS.start(),
+            highest: *VERSIONS.end(),
+            purpose,
+            verdict: None,
+            cluster: ClusterId(0),
+            from: NodeId(0),
+            to: NodeId(0),
+            frame_bytes_max,
+            incarnation: 0,
+            known_as: 0,
+            is_led: false,
+            reports_conditions: true,
+            start: Start::NONE,
+            memory: Memory::NONE,
+        }
+    }
+
     pub fn encode(&self) -> [u8; GREETING_BYTES] {
         let mut bytes = [0; GREETING_BYTES];
         bytes[..8].copy_from_slice(MAGIC);
@@ -308,7 +329,7 @@ impl Greeting {
         bytes
     }
 
-    /// The length of the greeting that begins with `head`, which needs at least [`GREETING_HEAD_BYTES`].
+    /// The length of the greeting that begins with `head`, which needs at least `GREETING_HEAD_BYTES`.
     pub fn length(head: &[u8]) -> Result<usize, BadGreeting> {
         let head = head.get(..GREETING_HEAD_BYTES).ok_or(BadGreeting::Length(0))?;
         if !head.starts_with(MAGIC) {
@@ -344,6 +365,7 @@ impl Greeting {
         if lowest > highest {
             return Err(BadGreeting::Versions);
         }
+        // Older versions omit the fields from offset 52 on.
         let later = |place| fields.get(place..place + 8).map_or(0, number);
         let flags = fields.get(125).copied().unwrap_or_default();
         let start = |place| Start { number: later(place), mark: later(place + 8) };
@@ -357,7 +379,7 @@ impl Greeting {
             to: NodeId(number(&fields[32..40])),
             frame_bytes_max: number(&fields[40..44]) as u32,
             incarnation: number(&fields[44..52]),
-            known_as: fields.get(52..60).map_or(0, number),
+            known_as: later(52),
             is_led: fields.get(60).is_some_and(|is_led| *is_led != 0),
             reports_conditions: flags & 16 != 0,
             start: start(61),
@@ -382,6 +404,7 @@ impl Greeting {
     }
 }
 
+/// Reads a little-endian integer of up to 8 bytes.
 fn number(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |number, &byte| number << 8 | u64::from(byte))
 }

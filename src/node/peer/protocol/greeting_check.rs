@@ -17,6 +17,7 @@ pub(crate) struct Known<'a> {
     /// The caller presented a certificate, or this board does not require one.
     pub(crate) is_certified: bool,
     pub(crate) removed: &'a BTreeSet<NodeId>,
+    /// See `PeerTable::accepts_guests`.
     pub(crate) takes_guests: bool,
     pub(crate) has_room_for_guests: bool,
 }

@@ -15,8 +15,8 @@ pub struct Limits {
     pub queue_bytes_max: u64,
     /// The most received data that may wait for the engine. Beyond it reading stops, so that TCP applies backpressure.
     pub inbox_bytes_max: u64,
-    /// The most connections without a greeting. A further connection evicts one of them. Each costs about 20 KB, or 140
-    /// KB at worst (a handshake message can take 64 KB).
+    /// The most pending connections, which have no greeting yet. A further connection evicts one of them. Each costs
+    /// about 20 KB, or 140 KB at worst (a handshake message can take 64 KB).
     pub strangers_max: usize,
     /// The most guests, which are members that this board does not know yet. Membership changes one member at a time.
     pub guests_max: usize,
@@ -99,8 +99,7 @@ pub(crate) const LOOKUP_MAX: Duration = Duration::from_secs(21);
 /// The most concurrent name lookups. Each occupies a thread, which the system resolver may block for a long time.
 pub(crate) const LOOKUPS_MAX: usize = 4;
 
-/// The minimum interval between warnings about strangers, which any host can trigger. The rest are logged at debug
-/// level.
+/// The minimum interval between warnings that any host can trigger. The rest are logged at debug level.
 pub(crate) const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// Runs `work` with a timeout. Returns `None` if it times out.

@@ -9,13 +9,14 @@ pub(super) mod join_proof;
 mod limits;
 mod member_list;
 
-pub(super) use self::{frame::wire_bytes, limits::*};
+pub(super) use self::{
+    frame::wire_bytes,
+    greeting::{GREETING_BYTES_MAX, GREETING_HEAD_BYTES},
+    limits::*,
+};
 pub use self::{
     frame::{BadFrame, Bye, CaKey, FRAME_HEADER_BYTES, Frame, ListenerRequest},
-    greeting::{
-        BadGreeting, GREETING_BYTES, GREETING_BYTES_MAX, GREETING_HEAD_BYTES, Greeting, Purpose, Refusal,
-        VERSIONS,
-    },
+    greeting::{BadGreeting, GREETING_BYTES, Greeting, Purpose, Refusal},
     join::{JoinAnswer, JoinFrame, JoinRequest, NoProof},
     limits::Limits,
     member_list::{ListedMember, MemberList},

@@ -53,8 +53,6 @@ pub(super) type Credentials = Watched<Configs>;
 pub(super) struct Configs {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
-    /// Made from `Tls::Board`.
-    pub(super) is_board: bool,
 }
 
 /// Loads the files. The error is one line that names the file and the problem.
@@ -79,7 +77,7 @@ fn load(files: &TlsFiles, is_board: bool, clock: Clock) -> Result<(Configs, Ends
     let (server, client) = verifier::configs(chain, key, roots, is_board, clock).map_err(|error| {
         format!("{} and {} cannot be used together: {error}", files.cert.display(), files.key.display())
     })?;
-    Ok((Configs { server: Arc::new(server), client: Arc::new(client), is_board }, ends))
+    Ok((Configs { server: Arc::new(server), client: Arc::new(client) }, ends))
 }
 
 /// How often to check the files for changes and expiry, even if no peer connects.

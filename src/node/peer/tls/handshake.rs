@@ -8,7 +8,6 @@
 //! The thread also reads the certificate files, which may be on a slow SD card.
 
 use std::{
-    future::Future,
     io,
     net::TcpStream,
     path::PathBuf,
@@ -19,15 +18,12 @@ use std::{
 use async_io::{Async, Timer};
 use futures_lite::future::or;
 use futures_rustls::{TlsAcceptor, TlsConnector, TlsStream};
-use rustls::{
-    ClientConfig,
-    pki_types::{CertificateDer, ServerName},
-};
+use rustls::{ClientConfig, pki_types::ServerName};
 use smol::{
     Executor, Task,
-    channel::{Receiver, Sender, bounded},
+    channel::{Sender, bounded},
 };
-use solder_base::{input::Url, tls::Clock};
+use solder_base::{input::Url, signal::returning, tls::Clock};
 
 use super::{
     Shown, Stream, Tls,
@@ -56,14 +52,14 @@ pub(crate) struct Thread {
 
 impl Thread {
     /// The thread also runs `beside`.
-    pub(crate) fn start(beside: impl Future<Output = ()> + Send + 'static) -> io::Result<Thread> {
+    pub(crate) fn start(beside: impl Future<Output = ()> + Send + 'static) -> Result<Thread, String> {
         let executor = Arc::new(Executor::new());
         let (running, stopped) = bounded(1);
-        let run = {
-            let executor = executor.clone();
-            move || async_io::block_on(executor.run(or(beside, end(stopped))))
-        };
-        thread::Builder::new().name("tls".into()).stack_size(STACK_BYTES).spawn(run)?;
+        let tasks = executor.clone();
+        // Nothing is ever sent, so `recv` waits until the sender is dropped.
+        let run = move || async_io::block_on(tasks.run(or(beside, returning(stopped.recv(), ()))));
+        let spawned = thread::Builder::new().name("tls".into()).stack_size(STACK_BYTES).spawn(run);
+        spawned.map_err(|error| format!("cannot start the thread for TLS handshakes: {error}"))?;
         Ok(Thread { executor, _running: running })
     }
 
@@ -72,13 +68,12 @@ impl Thread {
         &self,
         socket: Async<TcpStream>,
         prepare: impl FnOnce() -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> + Send + 'static,
-    ) -> Task<io::Result<Secured>> {
+    ) -> Task<io::Result<Stream>> {
         self.executor.spawn(async move {
             let (config, name) = prepare()?;
             let mut stream = TlsConnector::from(config).connect(name, socket).await?;
             stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES));
-            let shown = shown(stream.get_ref().1.peer_certificates())?;
-            Ok(Secured { session: TlsStream::Client(stream), shown })
+            established(TlsStream::Client(stream))
         })
     }
 
@@ -87,7 +82,7 @@ impl Thread {
         &self,
         socket: Async<TcpStream>,
         config: Arc<ClientConfig>,
-    ) -> Task<io::Result<Secured>> {
+    ) -> Task<io::Result<Stream>> {
         self.connect_with(socket, move || Ok((config, name(NAME)?)))
     }
 }
@@ -108,30 +103,26 @@ impl Handshaker {
             Tls::Files(_) => None,
         };
         let credentials = Arc::new(Mutex::new(credentials::read(tls, clock)?));
-        let thread = Thread::start(look(credentials.clone())).map_err(no_thread)?;
+        let thread = Thread::start(look(credentials.clone()))?;
         Ok(Handshaker { thread, credentials, board })
     }
 
-    pub(crate) fn accept(&self, socket: Async<TcpStream>) -> Task<io::Result<Secured>> {
+    pub(crate) fn accept(&self, socket: Async<TcpStream>) -> Task<io::Result<Stream>> {
         let credentials = self.credentials.clone();
         self.thread.executor.spawn(async move {
             let acceptor = TlsAcceptor::from(current(&credentials).server);
             let mut stream = acceptor.accept(socket).await?;
             stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES));
-            let shown = shown(stream.get_ref().1.peer_certificates())?;
-            Ok(Secured { session: TlsStream::Server(stream), shown })
+            established(TlsStream::Server(stream))
         })
     }
 
     /// Performs a client handshake. With `Tls::Files`, the server's certificate must match `host`, a name or an
     /// address.
-    pub(crate) fn connect(&self, socket: Async<TcpStream>, host: &str) -> Task<io::Result<Secured>> {
-        let (credentials, host) = (self.credentials.clone(), host.to_owned());
-        self.thread.connect_with(socket, move || {
-            let configs = current(&credentials);
-            let name = name(if configs.is_board { NAME } else { &host })?;
-            Ok((configs.client, name))
-        })
+    pub(crate) fn connect(&self, socket: Async<TcpStream>, host: &str) -> Task<io::Result<Stream>> {
+        let host = if self.board.is_some() { NAME } else { host }.to_owned();
+        let credentials = self.credentials.clone();
+        self.thread.connect_with(socket, move || Ok((current(&credentials).client, name(&host)?)))
     }
 }
 
@@ -142,7 +133,7 @@ pub(crate) async fn secure(
     url: &Url,
 ) -> io::Result<Stream> {
     match tls {
-        Some(tls) if url.is_tls => Ok(Stream::Tls(Box::new(tls.connect(socket, &url.host).await?))),
+        Some(tls) if url.is_tls => tls.connect(socket, &url.host).await,
         None if url.is_tls => Err(no_tls()),
         Some(tls) if tls.board.is_some() => Err(io::Error::other(
             "this board identifies itself by its TLS key, so it connects to https:// peer URLs only: correct it with `solder \
@@ -157,31 +148,26 @@ pub(crate) fn no_tls() -> io::Error {
     io::Error::other(advice)
 }
 
-pub(crate) fn no_thread(error: io::Error) -> String {
-    format!("cannot start the thread for TLS handshakes: {error}")
-}
-
 fn name(name: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(name.to_owned()).map_err(io::Error::other)
 }
 
-fn shown(chain: Option<&[CertificateDer<'_>]>) -> io::Result<Option<Shown>> {
-    Shown::of(chain.unwrap_or_default()).map_err(io::Error::other)
+/// Wraps a session whose handshake is complete, and extracts the peer's keys from its certificates.
+fn established(session: TlsStream<Async<TcpStream>>) -> io::Result<Stream> {
+    let chain = session.get_ref().1.peer_certificates().unwrap_or_default();
+    let shown = Shown::of(chain).map_err(io::Error::other)?;
+    Ok(Stream::Tls(Box::new(Secured { session, shown })))
 }
 
 fn current(credentials: &Mutex<Credentials>) -> Configs {
     credentials.lock().unwrap_or_else(PoisonError::into_inner).current()
 }
 
+/// Periodically reloads changed certificate files, and warns before a certificate expires.
 async fn look(credentials: Arc<Mutex<Credentials>>) {
     loop {
         Timer::after(LOOK_EVERY).await;
         current(&credentials);
         credentials.lock().unwrap_or_else(PoisonError::into_inner).warn_of_the_end();
     }
-}
-
-async fn end(stopped: Receiver<()>) {
-    // Nothing is ever sent: this waits until the sender is dropped.
-    let _ = stopped.recv().await;
 }

@@ -40,14 +40,8 @@ pub(super) fn configs(
 ) -> Result<(ServerConfig, ClientConfig), Error> {
     let callers = Clients::new(authorities.clone(), takes_nobody)?;
     // Members offer no protocol, so none is selected for them.
-    let server = server_config(
-        chain.clone(),
-        key.clone_key(),
-        Some(callers),
-        &[JOIN_BY_SIGNATURE],
-        ONLY_TLS13,
-        clock,
-    )?;
+    let protocols = [JOIN_BY_SIGNATURE];
+    let server = server_config(chain.clone(), key.clone_key(), Some(callers), &protocols, ONLY_TLS13, clock)?;
     let client = Servers::new(authorities)?.config(Some((chain, key)), ONLY_TLS13, clock)?;
     Ok((server, client))
 }

@@ -41,7 +41,7 @@ pub(crate) struct Joining<'a> {
 }
 
 impl Joining<'_> {
-    /// Runs the protocol. Calls `proven` once the board's proof is verified, so that it stops counting as a stranger.
+    /// Runs the protocol. Calls `proven` once the board's proof is verified, so that it stops counting as pending.
     pub(crate) async fn run(&self, mut stream: Stream, proven: impl FnOnce()) {
         let whole = async {
             let served = self.serve(&mut stream, proven).await;
@@ -83,10 +83,7 @@ impl Joining<'_> {
         };
         let mine = greeting(verdict);
         write_greeting(stream, &mine).await?;
-        match verdict {
-            None => Ok(()),
-            Some(reason) => Err(ended(reason.explain(self.theirs, &mine))),
-        }
+        verdict.map_or(Ok(()), |reason| Err(ended(reason.explain(self.theirs, &mine))))
     }
 
     /// Verifies the joining board's proof. Returns the join handler, this member's own proof, and a permit that limits

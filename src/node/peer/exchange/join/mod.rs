@@ -16,8 +16,8 @@
 //!   middle, who has two separate connections, gains nothing.
 //! - The joining board reveals nothing about itself until the member has proven that it knows the secret. The member
 //!   does nothing for the board until the board has proven the same.
-//! - The joining board counts as a stranger until its proof is verified. It then takes one of a few slots reserved for
-//!   joins, so that it does not evict strangers.
+//! - The connection counts as pending (see `accept`) until the board's proof is verified. It then takes one of a few
+//!   slots reserved for joins, so that it does not evict other pending connections.
 //! - Every step has a size limit and a timeout (`limits`).
 //!
 //! Tokens, IDs and the member table are handled behind the `Reception` trait.

@@ -20,11 +20,7 @@ use crate::peer::{
         NoProof, Purpose, compat, in_time,
         join_proof::{self, Known, Role},
     },
-    tls::{
-        Stream,
-        handshake::{Thread, no_thread},
-        verifier,
-    },
+    tls::{Stream, handshake::Thread, verifier},
 };
 
 /// The connect timeout, excluding name resolution.
@@ -55,7 +51,7 @@ impl Reached {
 impl Joiner {
     /// Fails with a one-line error if the handshake thread cannot be started.
     pub fn new() -> Result<Joiner, String> {
-        let thread = Thread::start(future::pending()).map_err(no_thread)?;
+        let thread = Thread::start(future::pending())?;
         Ok(Joiner { thread, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) })
     }
 
@@ -106,19 +102,15 @@ impl Attempt<'_> {
     ) -> Result<JoinAnswer, JoinError> {
         let config = Arc::new(verifier::of_newcomer(self.pass.pin.clone()));
         let secured = connected(SECURE_MAX, joiner.thread.connect(socket, config)).await;
-        let secured = secured.map_err(|error| {
+        let mut stream = secured.map_err(|error| {
             if verifier::is_distrust(&error) { self.wrong_pin() } else { self.link(&error) }
         })?;
-        let mut stream = Stream::Tls(Box::new(secured));
         let refusal = greet_as_nobody(&mut stream, Purpose::Join).await.map_err(|error| self.link(&error))?;
-        if let Err(why) = refusal {
-            return Err(self.error(JoinError::Refused, &why));
-        }
+        refusal.map_err(|why| self.error(JoinError::Refused, &why))?;
         if let Some(answer) = self.prove(&mut stream).await? {
             return Ok(answer);
         }
-        let request = JoinFrame::Request(request.clone());
-        self.say(&mut stream, request, JOIN_BYTES_MAX).await?;
+        self.say(&mut stream, JoinFrame::Request(request.clone())).await?;
         let answer = match self.hear(&mut stream, MEMBER_LIST_BYTES_MAX).await? {
             JoinFrame::Answer(answer) => answer,
             other => return Err(self.nonsense(&other)),
@@ -143,7 +135,7 @@ impl Attempt<'_> {
         } else {
             compat::hmac_join_proof(secret, token, &exporter)
         };
-        self.say(stream, JoinFrame::Proof { token: token.clone(), mac }, JOIN_BYTES_MAX).await?;
+        self.say(stream, JoinFrame::Proof { token: token.clone(), mac }).await?;
         match self.hear(stream, JOIN_BYTES_MAX).await? {
             JoinFrame::Proof { mac, .. }
                 if join_proof::is_proven(&key, Role::Member, token, &exporter, &mac) =>
@@ -164,8 +156,8 @@ impl Attempt<'_> {
         }
     }
 
-    async fn say(&self, stream: &mut Stream, frame: JoinFrame, bytes_max: u32) -> Result<(), JoinError> {
-        let written = write_frame(stream, &Frame::Join(Box::new(frame)), bytes_max).await;
+    async fn say(&self, stream: &mut Stream, frame: JoinFrame) -> Result<(), JoinError> {
+        let written = write_frame(stream, &Frame::Join(Box::new(frame)), JOIN_BYTES_MAX).await;
         written.map_err(|error| self.link(&error))
     }
 

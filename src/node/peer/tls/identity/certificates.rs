@@ -152,12 +152,13 @@ fn name_of(member: NodeId) -> String {
 
 /// Tells whether the certificate was made for this member.
 pub(crate) fn is_of(certificate: &CertificateDer<'_>, member: NodeId) -> bool {
-    let (Ok(parsed), Ok(name)) =
-        (ParsedCertificate::try_from(certificate), ServerName::try_from(name_of(member)))
-    else {
-        return false;
-    };
-    verify_server_name(&parsed, &name).is_ok()
+    has_name(certificate, &name_of(member))
+}
+
+/// Tells whether the certificate is valid for this DNS name or IP address.
+pub(super) fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
+    let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
+    ServerName::try_from(name).is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
 }
 
 pub(super) fn new_key() -> Result<KeyPair, String> {

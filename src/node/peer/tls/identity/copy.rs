@@ -27,7 +27,9 @@ use solder_base::{
 };
 
 use super::{
-    BoardTls, CA_CERTIFICATE, CA_KEY, Folder, HttpsSigner, certificates, files::FILE_BYTES_MAX, fits, hash,
+    BoardTls, CA_CERTIFICATE, CA_KEY, HttpsSigner,
+    files::{FILE_BYTES_MAX, parse_key},
+    fits, hash,
 };
 
 const ABOUT: &str = "# Keep this file secret: anyone who has it can admit boards to the cluster.";
@@ -76,33 +78,26 @@ impl CaCopy {
         let cluster = ClusterId(id.ok_or("it does not name its cluster")?);
         let ca =
             CertificateDer::from_pem_slice(bytes).map_err(|error| format!("its certificate: {error}"))?;
-        let key = PrivatePkcs8KeyDer::from_pem_slice(bytes).map_err(|error| format!("its key: {error}"))?;
-        let key =
-            certificates::read_key(key.secret_pkcs8_der()).map_err(|error| format!("its key: {error}"))?;
+        let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(bytes));
+        let key = key.map_err(|error| format!("its key: {error}"))?;
         fits(&ca, &key)?;
-        let others =
-            CertificateDer::pem_slice_iter(bytes).zip(PrivatePkcs8KeyDer::pem_slice_iter(bytes)).nth(1);
-        let https = others.map(|(ca, key)| {
-            let wrong = |error: String| format!("its CA for https: {error}");
-            let (ca, key) = (
-                ca.map_err(|error| wrong(error.to_string()))?,
-                key.map_err(|error| wrong(error.to_string()))?,
-            );
-            let key = certificates::read_key(key.secret_pkcs8_der()).map_err(wrong)?;
-            fits(&ca, &key)?;
-            Ok::<_, String>(HttpsSigner { ca, key: Some(key) })
+        let mut pairs = CertificateDer::pem_slice_iter(bytes).zip(PrivatePkcs8KeyDer::pem_slice_iter(bytes));
+        let https = pairs.nth(1).map(|(ca, key)| {
+            let ca = ca.map_err(|error| format!("its CA for https: {error}"))?;
+            let key = parse_key(key).map_err(|error| format!("its CA for https: {error}"))?;
+            fits(&ca, &key).map(|()| HttpsSigner { ca, key: Some(key) })
         });
         Ok(CaCopy { cluster, ca, key, https: https.transpose()? })
     }
 
     /// Writes the file atomically and durably, readable for this user alone.
     pub fn write(&self, path: &Path) -> Result<(), String> {
-        let (ca, key) = (pem("CERTIFICATE", &self.ca), pem("PRIVATE KEY", self.key.serialized_der()));
-        let https = self.https.as_ref().and_then(|https| Some((&https.ca, https.key.as_ref()?)));
-        let https = https.map_or(String::new(), |(ca, key)| {
-            pem("CERTIFICATE", ca) + &pem("PRIVATE KEY", key.serialized_der())
-        });
-        let text = format!("{ABOUT}\n{CLUSTER}{}\n{ca}{key}{https}", self.cluster);
+        let encode =
+            |ca: &[u8], key: &KeyPair| pem("CERTIFICATE", ca) + &pem("PRIVATE KEY", key.serialized_der());
+        let mut text = format!("{ABOUT}\n{CLUSTER}{}\n{}", self.cluster, encode(&self.ca, &self.key));
+        if let Some(HttpsSigner { ca, key: Some(key) }) = &self.https {
+            text += &encode(ca, key);
+        }
         write_whole(path, &text).map_err(|error| format!("{} cannot be written: {error}", path.display()))
     }
 
@@ -124,13 +119,11 @@ impl CaCopy {
 
     /// Makes the keys of a board that founds a cluster with this CA. The folder must not exist yet.
     pub fn found(&self, folder: &Path) -> Result<(), String> {
-        let mut board = BoardTls::make(folder)?;
-        let kept = Folder::new(folder);
-        kept.keep_key(CA_KEY, self.key.serialized_der())?;
-        kept.keep_certificate(CA_CERTIFICATE, &self.ca)?;
-        self.https.as_ref().map_or(Ok(()), |https| https.keep(&kept))?;
-        board = BoardTls::open(folder)?.unwrap_or(board);
-        board.found()
+        let board = BoardTls::make(folder)?;
+        board.folder.keep_key(CA_KEY, &self.key)?;
+        board.folder.keep_certificate(CA_CERTIFICATE, &self.ca)?;
+        self.https.as_ref().map_or(Ok(()), |https| https.keep(&board.folder))?;
+        BoardTls::open(folder)?.unwrap_or(board).found()
     }
 }
 

@@ -3,13 +3,16 @@
 
 use std::{
     fs::{self, DirBuilder},
-    io::{self},
+    io,
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
 use rcgen::KeyPair;
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
+use rustls::pki_types::{
+    CertificateDer, PrivatePkcs8KeyDer,
+    pem::{self, PemObject},
+};
 use solder_base::{
     system::{rename, sync_directory, write_whole},
     tls::pem,
@@ -20,6 +23,7 @@ use super::certificates;
 /// Keys and certificates take a few hundred bytes, so a larger file must be the wrong file.
 pub(super) const FILE_BYTES_MAX: u64 = 64 << 10;
 
+/// The directory that holds a board's keys and certificates.
 pub(super) struct Folder(PathBuf);
 
 impl Folder {
@@ -70,8 +74,7 @@ impl Folder {
 
     pub(super) fn key(&self, name: &str) -> Result<Option<KeyPair>, String> {
         let Some(pem) = self.read(name)? else { return Ok(None) };
-        let der = PrivatePkcs8KeyDer::from_pem_slice(&pem).map_err(|error| error.to_string());
-        let key = der.and_then(|der| certificates::read_key(der.secret_pkcs8_der()));
+        let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(&pem));
         key.map(Some).map_err(|error| self.advise(format!("no key can be read from {name}: {error}")))
     }
 
@@ -85,8 +88,7 @@ impl Folder {
         if metadata.len() > FILE_BYTES_MAX {
             return Err(self.advise(format!("{name} has {} bytes: it is another file", metadata.len())));
         }
-        let read = fs::read(&path).map(Some);
-        read.map_err(|error| format!("{} cannot be read: {error}", path.display()))
+        fs::read(&path).map(Some).map_err(|error| format!("{} cannot be read: {error}", path.display()))
     }
 
     pub(super) fn keep_certificate(&self, name: &str, der: &[u8]) -> Result<(), String> {
@@ -98,8 +100,15 @@ impl Folder {
         self.keep(name, &pem)
     }
 
-    pub(super) fn keep_key(&self, name: &str, pkcs8: &[u8]) -> Result<(), String> {
-        self.keep(name, &pem("PRIVATE KEY", pkcs8))
+    pub(super) fn keep_key(&self, name: &str, key: &KeyPair) -> Result<(), String> {
+        self.keep(name, &pem("PRIVATE KEY", key.serialized_der()))
+    }
+
+    /// Generates a key and stores it in the file `name`.
+    pub(super) fn generate_key(&self, name: &str) -> Result<KeyPair, String> {
+        let key = certificates::new_key()?;
+        self.keep_key(name, &key)?;
+        Ok(key)
     }
 
     fn keep(&self, name: &str, pem: &str) -> Result<(), String> {
@@ -122,4 +131,9 @@ impl Folder {
         };
         removed.map_err(|error| format!("{} cannot be removed: {error}", path.display()))
     }
+}
+
+/// Converts the result of decoding a PEM section to a key pair.
+pub(super) fn parse_key(decoded: Result<PrivatePkcs8KeyDer<'_>, pem::Error>) -> Result<KeyPair, String> {
+    certificates::read_key(decoded.map_err(|error| error.to_string())?.secret_pkcs8_der())
 }

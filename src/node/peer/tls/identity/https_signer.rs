@@ -12,7 +12,7 @@ use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
 use solder_base::types::Bytes;
 
-use super::{BoardTls, Folder, Signer, certificates, fits, hash};
+use super::{BoardTls, Folder, Signer, certificates, fits, hash, store_ca_key};
 
 const CERTIFICATE: &str = "https-ca.crt";
 const KEY: &str = "https-ca.key";
@@ -39,7 +39,7 @@ impl HttpsSigner {
 
     pub(super) fn keep(&self, folder: &Folder) -> Result<(), String> {
         if let Some(key) = &self.key {
-            folder.keep_key(KEY, key.serialized_der())?;
+            folder.keep_key(KEY, key)?;
         }
         folder.keep_certificate(CERTIFICATE, &self.ca)
     }
@@ -85,19 +85,14 @@ impl BoardTls {
 
     /// Returns the HTTPS CA key to send to another voter (PKCS #8, DER).
     pub fn https_ca_key(&self) -> Option<Bytes> {
-        let key = self.https.as_ref()?.key.as_ref()?;
-        Some(Bytes::from(key.serialized_der()))
+        Some(Bytes::from(self.https.as_ref()?.key.as_ref()?.serialized_der()))
     }
 
     /// Verifies and stores the HTTPS CA key from another voter. If it belongs to a CA that this board does not know
     /// yet, the key is not stored, and the board learns of that CA soon.
     pub fn keep_https_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
         let Some(https) = &mut self.https else { return Ok(()) };
-        let key = certificates::read_key(key)
-            .map_err(|error| format!("the CA key that another voter has sent cannot be read: {error}"))?;
-        fits(&https.ca, &key)?;
-        self.folder.keep_key(KEY, key.serialized_der())?;
-        https.key = Some(key);
+        https.key = Some(store_ca_key(&self.folder, KEY, &https.ca, key)?);
         Ok(())
     }
 }

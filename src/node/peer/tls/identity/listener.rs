@@ -17,11 +17,7 @@
 use std::{path::Path, time::Duration};
 
 use rcgen::{DnType, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
-use rustls::{
-    client::verify_server_name,
-    pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName},
-    server::ParsedCertificate,
-};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
 use solder_base::{
     tls::{BOARD, Validity, authority_key_id},
     types::Bytes,
@@ -88,15 +84,7 @@ impl ListenerTls {
         };
         let ca = ca.ok_or("this board has no CA certificate")?;
         // The key and certificate can be recreated, so a damaged file is treated as missing.
-        let known = folder.key(KEY).ok().flatten();
-        let key = match known {
-            Some(key) => key,
-            None => {
-                let key = certificates::new_key()?;
-                folder.keep_key(KEY, key.serialized_der())?;
-                key
-            }
-        };
+        let key = folder.key(KEY).ok().flatten().map_or_else(|| folder.generate_key(KEY), Ok)?;
         let certificate = folder.certificate(CERTIFICATE).ok().flatten();
         let certificate = certificate.filter(|der| certificates::is_for(der, &key));
         Ok(ListenerTls { folder, key, ca, certificate })
@@ -113,20 +101,13 @@ impl ListenerTls {
         let Some(validity) = Validity::of(certificate) else { return false };
         let is_in_time =
             validity.not_before_s <= now_s && now_s.saturating_add(RENEW_BEFORE_S) <= validity.not_after_s;
-        is_in_time && self.names(certificate, names) && self.is_signed(certificate)
+        let has_names = names.iter().all(|name| certificates::has_name(certificate, name));
+        is_in_time && has_names && self.is_signed(certificate)
     }
 
     /// Whether the certificate has an authority key identifier.
     pub fn names_ca(&self) -> bool {
         self.certificate.as_ref().is_some_and(|certificate| authority_key_id(certificate).is_some())
-    }
-
-    fn names(&self, certificate: &CertificateDer<'_>, names: &[String]) -> bool {
-        let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
-        let is_named = |name: &String| {
-            ServerName::try_from(name.as_str()).is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
-        };
-        names.iter().all(is_named)
     }
 
     fn is_signed(&self, certificate: &CertificateDer<'_>) -> bool {

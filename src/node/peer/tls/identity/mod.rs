@@ -8,11 +8,11 @@
 //!   ca.key          the CA key; all voters hold it, so that any of them can admit boards
 //!   former-ca.crt   the CA certificate from before a recovery that created a new CA
 //!
-//!   client.key, client.crt      for serving HTTPS: see `listener`, and `https_signer` for a separate HTTPS CA
+//!   client.key, client.crt      for serving HTTPS: see `https`, and `https_ca` for a separate HTTPS CA
 //!   next.key, next.crt          exist during a key renewal: see `renewal`
 //!
-//!   make --> a key --.-- found --> a new CA, and a certificate from it              (the founder)
-//!                    '-- keep ---> ca.crt and member.crt from a join response       (all others)
+//!   open_or_create --> a key --.-- found_cluster ---------> a new CA, and a certificate from it    (the founder)
+//!                              '-- install_certificates --> ca.crt and member.crt from a join      (all others)
 //! ```
 //!
 //! - All files are PEM with mode 0600. They are written atomically: write a temporary file, sync it, rename it, and
@@ -90,8 +90,7 @@ impl BoardTls {
                 Some(name) => Err(folder.advise(format!("it has {name}, and no {MEMBER_KEY}"))),
             };
         };
-        let next = renewal::of_key(&folder)?;
-        let mut chain = match next {
+        let mut chain = match renewal::of_key(&folder)? {
             Some(chain) => chain.into_iter(),
             None => folder.certificates(MEMBER_CERTIFICATE)?.unwrap_or_default().into_iter(),
         };
@@ -108,7 +107,7 @@ impl BoardTls {
         Ok(Some(board))
     }
 
-    /// Opens the keys in `folder`, or makes a key if there is none.
+    /// Loads the keys in `folder`, or generates a key if there is none.
     pub fn make(folder: &Path) -> Result<BoardTls, String> {
         if let Some(board) = BoardTls::open(folder)? {
             return Ok(board);
@@ -116,7 +115,7 @@ impl BoardTls {
         let folder = Folder::new(folder);
         let key = certificates::new_key()?;
         folder.create()?;
-        folder.keep_key(MEMBER_KEY, key.serialized_der())?;
+        folder.keep_key(MEMBER_KEY, &key)?;
         Ok(BoardTls {
             folder,
             key,
@@ -171,7 +170,7 @@ impl BoardTls {
         secret
     }
 
-    /// SHA-256 of the CA certificate.
+    /// The CA's fingerprint: the SHA-256 of its certificate.
     pub fn pin(&self) -> Option<Bytes> {
         self.ca.as_ref().map(|ca| hash(ca))
     }
@@ -186,7 +185,7 @@ impl BoardTls {
         self.ca.as_ref().map(|ca| Bytes::from(ca.as_ref()))
     }
 
-    /// Makes the CA, and this board its first member. Continues an interrupted attempt.
+    /// Creates the CA of a new cluster, and signs this board's certificate with it. Resumes an interrupted attempt.
     pub fn found(&mut self) -> Result<(), String> {
         if self.ca.is_some() && self.ca_key.is_none() {
             return Err(format!(
@@ -195,9 +194,7 @@ impl BoardTls {
             ));
         }
         if self.ca_key.is_none() {
-            let key = certificates::new_key()?;
-            self.folder.keep_key(CA_KEY, key.serialized_der())?;
-            self.ca_key = Some(key);
+            self.ca_key = Some(self.folder.generate_key(CA_KEY)?);
         }
         if let (None, Some(key)) = (&self.ca, &self.ca_key) {
             let ca = certificates::ca_of(key)?;
@@ -227,7 +224,7 @@ impl BoardTls {
         self.found()
     }
 
-    /// Makes a certificate (DER) for the holder of this key, as this member. Needs the CA key.
+    /// Issues a certificate (DER) that binds `public_key` to `member`. Needs the CA key.
     pub fn certify(&self, public_key: &[u8], member: NodeId) -> Result<Bytes, String> {
         self.sign(public_key, Some(member)).map(Bytes::from)
     }
@@ -278,15 +275,21 @@ impl BoardTls {
     /// Verifies a CA key from another voter against `ca.crt`, and stores it.
     pub fn keep_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
         let ca = self.ca.as_ref().ok_or("this board has no CA certificate to check the key against")?;
-        let key = certificates::read_key(key)
-            .map_err(|error| format!("the CA key that another voter has sent cannot be read: {error}"))?;
-        fits(ca, &key)?;
-        self.folder.keep_key(CA_KEY, key.serialized_der())?;
-        self.ca_key = Some(key);
+        self.ca_key = Some(store_ca_key(&self.folder, CA_KEY, ca, key)?);
         Ok(())
     }
 }
 
+/// Parses a CA key from another voter, verifies it against `ca`, and stores it in the file `name`.
+fn store_ca_key(folder: &Folder, name: &str, ca: &CertificateDer<'_>, der: &[u8]) -> Result<KeyPair, String> {
+    let key = certificates::read_key(der)
+        .map_err(|error| format!("the CA key that another voter has sent cannot be read: {error}"))?;
+    fits(ca, &key)?;
+    folder.keep_key(name, &key)?;
+    Ok(key)
+}
+
+/// Checks that `ca_key` is the private key of the certificate `ca`.
 fn fits(ca: &CertificateDer<'_>, ca_key: &KeyPair) -> Result<(), String> {
     match certificates::shown_key(ca) {
         Ok(key) if key == key_hash(&certificates::public_key(ca_key)) => Ok(()),

@@ -1,12 +1,21 @@
-//! Renews a board's key on disk. After each step, and after a power cut at any point, the directory has a key with a
-//! matching certificate.
+//! Replaces a board's private key and member certificate on disk (key rotation).
+//!
+//! Two files cannot be replaced atomically, so the new ones are staged as `next.*` and then renamed. After a power cut
+//! at any point, the directory still has a key with a matching certificate.
 //!
 //! ```text
-//!   next.key                        the new key                            if left behind, overwritten or removed
-//!   next.crt                        its certificate, and the handovers     if left behind, overwritten or removed
-//!   next.key  becomes  member.key   from here on the new key is used       the next start continues (`settle`)
-//!   next.crt  becomes  member.crt
+//!   step                                   if the power fails after it, `recover_renewal` ...
+//!   1. write the new key to next.key       deletes the staged files; the old key stays in use
+//!   2. write its chain to next.crt         deletes the staged files; the old key stays in use
+//!   3. rename next.key to member.key       performs step 4; the new key is in use (the commit point)
+//!   4. rename next.crt to member.crt       has nothing to do
 //! ```
+//!
+//! `begin_renewal` performs step 1. The caller then gets a certificate for the new key from a voter, and passes it to
+//! `finish_renewal` for the other steps. The chain is that certificate, followed by the *handovers*: statements in
+//! which each earlier key vouches for its successor, for peers that do not know the new key yet (see `handover`).
+//!
+//! The calls with a "renewal: ..." label are crash points, at which tests abort the process.
 
 use std::path::Path;
 
@@ -34,13 +43,12 @@ impl NextKey {
 }
 
 impl BoardTls {
-    /// Opens `folder` and makes a key that is to replace the current one.
+    /// Loads the identity in `folder`, and generates and stages a new key. The current key stays in use.
     pub fn begin_renewal(folder: &Path) -> Result<(BoardTls, NextKey), String> {
         // The previous renewal may be incomplete after a disk error.
         BoardTls::settle(folder)?;
         let board = BoardTls::open(folder)?.ok_or("this board has no key that could be renewed")?;
-        let key = certificates::new_key()?;
-        board.folder.keep_key(NEXT_KEY, key.serialized_der())?;
+        let key = board.folder.generate_key(NEXT_KEY)?;
         step("renewal: made");
         Ok((board, NextKey(key)))
     }
@@ -66,8 +74,8 @@ impl BoardTls {
         Ok(())
     }
 
-    /// Completes a renewal that a power cut interrupted. Only one thread of the process that owns the directory may
-    /// call this, and never while a renewal is in progress.
+    /// Completes or rolls back a renewal that a power cut interrupted. Only one thread of the process that owns the
+    /// directory may call this, and never while a renewal is in progress.
     pub fn settle(folder: &Path) -> Result<(), String> {
         let folder = Folder::new(folder);
         if !folder.has(NEXT_KEY) && !folder.has(NEXT_CERTIFICATE) {
@@ -81,7 +89,7 @@ impl BoardTls {
     }
 }
 
-/// Returns the chain in `next.crt` if it belongs to the current key, which means that only its rename is missing.
+/// Returns the chain in `next.crt` if it belongs to `member.key`, which means that a renewal stopped after step 3.
 pub(super) fn of_key(folder: &Folder) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
     let Some(key) = folder.key(MEMBER_KEY)? else { return Ok(None) };
     // An unreadable file is from an interrupted write, and was never used.
