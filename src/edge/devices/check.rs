@@ -6,8 +6,9 @@ use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt as _, path::Pa
 
 use super::{
     hardware::Hardware,
-    settings::{Kind, Sensor, Settings, Source},
+    settings::{Kind, Settings},
 };
+use crate::programs::Program;
 
 /// Returns one message for each resource that the devices need and this machine lacks, and for each line conflict.
 pub fn check_hardware(settings: &Settings) -> Vec<String> {
@@ -23,12 +24,7 @@ pub fn check_hardware(settings: &Settings) -> Vec<String> {
     for (name, device) in &settings.devices {
         let found = match &device.kind {
             _ if device.has_line() && no_lines.is_some() => continue,
-            Kind::Command(program) | Kind::Sensor(Sensor { source: Source::Program(program), .. }) => {
-                check_file(Path::new(program.words.first().map_or("", String::as_str)), true)
-            }
-            Kind::Sensor(Sensor { source: Source::File(file), .. }) if file.is_absolute() => {
-                check_file(file, false)
-            }
+            Kind::Command(program) => check_program(program).map(|()| None),
             _ => hardware.find(device),
         };
         let place = found.map_err(|fault| faults.push(format!("device {name}: {fault}"))).ok().flatten();
@@ -43,8 +39,12 @@ pub fn check_hardware(settings: &Settings) -> Vec<String> {
     faults
 }
 
-/// Checks a sensor file or a program. On success it returns `None`, because a file has no position on a chip.
-fn check_file(path: &Path, is_program: bool) -> Result<Option<String>, String> {
+pub(super) fn check_program(program: &Program) -> Result<(), String> {
+    check_file(Path::new(program.words.first().map_or("", String::as_str)), true)
+}
+
+/// Checks that the file of a sensor or a program exists, and that a program is executable.
+pub(super) fn check_file(path: &Path, is_program: bool) -> Result<(), String> {
     let (file, verb) = (path.display(), if is_program { "run" } else { "read" });
     let about = fs::metadata(path).map_err(|error| format!("{file} cannot be {verb}: {error}"))?;
     let is_executable = about.permissions().mode() & 0o111 != 0;
@@ -52,7 +52,7 @@ fn check_file(path: &Path, is_program: bool) -> Result<Option<String>, String> {
         true if !about.is_file() => format!("{file} is no program"),
         true if !is_executable => format!("{file} cannot be run: try `sudo chmod +x {file}`"),
         false if about.is_dir() => format!("{file} is a folder, not a file with a number"),
-        _ => return Ok(None),
+        _ => return Ok(()),
     })
 }
 
@@ -61,10 +61,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{
-        devices::settings::{Chips, Device},
-        programs::Program,
-    };
+    use crate::devices::{Chips, Device, Sensor, Source};
 
     fn program(words: &str) -> Program {
         Program::parse(words, Duration::from_secs(10)).expect("a program")

@@ -36,11 +36,11 @@ pub use self::{
     fail_safe::drive_to_safe_levels,
     find::find,
     handle::{Client, Done, Failure, Handle, Levels, Order, PinCall, PinError, Reported, Requests},
-    hardware::{sensor_names, unit_of_sensor},
+    hardware::{Sensor, Source, sensor_names, unit_of_sensor},
     names::{device_name, line_of_pin, plain_name},
     past::{Change, Measured, Past, Told, add_past},
     retired::retire,
-    settings::{Chips, Device, Drive, Kind, Pwm, Sensor, Settings, Source},
+    settings::{Chips, Device, Drive, Kind, Pwm, Settings},
     view::{Follower, View},
 };
 pub use solder_control::device::{Bias, parse_level as level};

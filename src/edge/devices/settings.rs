@@ -1,16 +1,14 @@
 //! The configuration of a board's devices. Devices can be configured only on their own board.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use solder_control::device::{
     Bias, Location, Rules,
-    controller::{CounterSpec, Levels, Role, SensorSpec, Spec},
+    controller::{CounterSpec, Levels, Role, Spec},
 };
 
+use super::hardware::Sensor;
 use crate::programs::Program;
-
-/// How long reading a sensor's file may take. A 1-Wire bus needs almost a second for each thermometer.
-pub(super) const FILE_TIME_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -76,42 +74,6 @@ pub struct Pwm {
     pub pulses: Option<(Duration, Duration)>,
 }
 
-/// A device whose state is a number that is read periodically.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Sensor {
-    pub source: Source,
-    /// The number is multiplied by this.
-    pub scale: f64,
-    /// This is added after scaling.
-    pub offset: f64,
-    /// A value outside this range counts as a failed read.
-    pub plausible: RangeInclusive<f64>,
-    pub retries: u32,
-    pub unit: String,
-    pub interval: Duration,
-    /// Smaller changes are not published.
-    pub change: f64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
-    /// A file that the kernel or a program updates, or the name of a kernel sensor such as `bme280/temperature`.
-    File(PathBuf),
-    /// A program that prints the number.
-    Program(Program),
-}
-
-/// Settings hold no `NaN`.
-impl Eq for Sensor {}
-
-impl Sensor {
-    pub(super) fn convert(&self, number: f64) -> Result<f64, String> {
-        let value = number * self.scale + self.offset;
-        let implausible = || format!("its value {value:.3} is outside `min` and `max`. Check the sensor");
-        self.plausible.contains(&value).then_some(value).ok_or_else(implausible)
-    }
-}
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Drive {
     #[default]
@@ -143,14 +105,7 @@ impl Device {
             Kind::Led(_) => (Role::Output(rules), Levels::Unknown),
             Kind::Pwm(_) => (Role::Output(rules), Levels::Dimmable),
             Kind::Command(_) => (Role::Program(rules), Levels::Unknown),
-            Kind::Sensor(Sensor { source, unit, interval, change, retries, .. }) => {
-                let (is_program, time_limit) = match source {
-                    Source::File(_) => (false, FILE_TIME_LIMIT),
-                    Source::Program(program) => (true, program.time_limit),
-                };
-                let spec = SensorSpec { unit, interval, time_limit, change, retries, is_program };
-                (Role::Sensor(spec), Levels::Unknown)
-            }
+            Kind::Sensor(sensor) => (Role::Sensor(sensor.spec()), Levels::Unknown),
         };
         Spec { line: self.line.clone(), role, levels, class: self.class.clone() }
     }

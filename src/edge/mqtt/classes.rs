@@ -22,7 +22,7 @@ const INPUTS: [&str; 16] = [
 ];
 
 /// The classes of sensors with the units that Home Assistant accepts for them. It rejects an entity with another unit.
-/// Without the setting `class`, a sensor gets the first class that has its unit.
+/// Without the setting `class`, a sensor gets the first class that has its unit, unless the unit is ambiguous.
 const SENSORS: [(&str, &[&str]); 16] = [
     ("temperature", &["°C", "°F", "K"]),
     ("pressure", &["Pa", "hPa", "kPa", "bar", "mbar", "psi"]),
@@ -42,6 +42,8 @@ const SENSORS: [(&str, &[&str]); 16] = [
     ("distance", &["mm", "cm", "m"]),
     ("precipitation", &["mm", "cm", "in"]),
 ];
+
+/// The number of leading entries of `SENSORS` that a unit implies.
 const IMPLIED: usize = 9;
 
 /// The values that `class` can have.

@@ -32,36 +32,27 @@ use super::{
     services::{command_socket, place},
 };
 
-/// The kinds of device. The first of these keys that a table has determines its kind. The list next to each kind holds
-/// its own keys. Sensors also allow `SENSOR`, and all other kinds except counters also allow `RULES`.
-const KINDS: [(&str, &[&str]); 7] = [
-    ("led", &["led"]),
-    ("pwm", &["pwm", "line", "active-low", "period", "shortest-pulse", "longest-pulse"]),
-    ("command", &["command", "time-limit", "run-at-startup"]),
-    ("sensor", &["sensor"]),
-    ("sensor-command", &["sensor-command", "time-limit"]),
-    (
-        "counter",
-        &[
-            "counter",
-            "line",
-            "direction",
-            "active-low",
-            "bias",
-            "debounce",
-            "scale",
-            "offset",
-            "unit",
-            "interval",
-        ],
-    ),
-    ("line", &LINE),
+/// The key that selects a kind of device, the groups of other keys that it allows, and its parser.
+type KindParser = (&'static str, &'static [&'static [&'static str]], fn(&Section) -> Result<Device, String>);
+
+/// The kinds of device. The first of these keys that a table has determines its kind. Every kind also allows `class`.
+const KINDS: [KindParser; 7] = [
+    ("led", &[&RULES], |table| table.led()),
+    ("pwm", &[&PWM_KEYS, &RULES], |table| table.pwm_output()),
+    ("command", &[&["time-limit", "run-at-startup"], &RULES], |table| table.program_output()),
+    ("sensor", &[&VALUE_KEYS, &SENSOR], |table| table.file_sensor()),
+    ("sensor-command", &[&["time-limit"], &VALUE_KEYS, &SENSOR], |table| table.program_sensor()),
+    ("counter", &[&["line"], &LINE, &VALUE_KEYS], |table| table.counter()),
+    ("line", &[&LINE, &OUTPUT, &RULES], |table| table.line()),
 ];
-const LINE: [&str; 6] = ["line", "direction", "active-low", "bias", "debounce", "drive"];
+const LINE: [&str; 4] = ["direction", "active-low", "bias", "debounce"];
+const PWM_KEYS: [&str; 5] = ["line", "active-low", "period", "shortest-pulse", "longest-pulse"];
 /// Keys that imply that a line is an input. `OUTPUT` has those that imply an output.
 const INPUT: [&str; 1] = ["debounce"];
 const OUTPUT: [&str; 1] = ["drive"];
-const SENSOR: [&str; 8] = ["scale", "offset", "unit", "interval", "change", "min", "max", "retries"];
+/// Keys of devices whose state is a number: sensors and counters.
+const VALUE_KEYS: [&str; 4] = ["scale", "offset", "unit", "interval"];
+const SENSOR: [&str; 4] = ["change", "min", "max", "retries"];
 /// Keys that every kind of output allows.
 const RULES: [&str; 9] = [
     "pulse",
@@ -80,7 +71,7 @@ const COMMAND_TIME: Duration = Duration::from_secs(10);
 const PIGPIO_PORT: u16 = 8888;
 const MQTT_PORT: u16 = 1883;
 const MQTTS_PORT: u16 = 8883;
-const RETRIES: u32 = 2;
+const RETRIES: i64 = 2;
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
 
 /// Returns `None` if GPIO is off, or if no setting needs it.
@@ -294,36 +285,50 @@ impl Section<'_> {
         self.get(key, |text| input::duration(text, input::SECOND))
     }
 
+    /// Determines the kind of device, rejects keys that this kind does not allow, and parses the table.
     fn device(&self) -> Result<Device, String> {
-        match self.check_keys()? {
-            "led" => {
-                let name = self.get("led", |text| Ok(input::bare(text).to_owned()))?.unwrap_or_default();
-                self.output(&format!("led {name}"), devices::Kind::Led(name))
-            }
-            "pwm" => {
-                let pwm = self.pwm()?;
-                let channel = format!("{}:{}", pwm.chip, pwm.channel);
-                let line = self.get("line", line_of_pin)?;
-                let is_active_low = self.get("active-low", switch)?.unwrap_or_default();
-                let device = self.output(&line.unwrap_or(channel), devices::Kind::Pwm(pwm))?;
-                Ok(Device { is_active_low, ..device })
-            }
-            "command" => {
-                let program = self.program("command")?;
-                let line = program.words[0].clone();
-                self.output(&line, devices::Kind::Command(program))
-            }
-            "sensor" => {
-                let file = self.get("sensor", |text| input::path(text, None))?.unwrap_or_default();
-                self.sensor(&file.display().to_string(), Source::File(file.clone()))
-            }
-            "sensor-command" => {
-                let program = self.program("sensor-command")?;
-                self.sensor(&program.words[0], Source::Program(program.clone()))
-            }
-            "counter" if self.get("counter", switch)? == Some(true) => self.counter(),
-            _ => self.line(),
+        let mut kinds = KINDS.iter().filter(|(kind, ..)| self.entry(kind).is_some());
+        let Some(&(kind, groups, parse)) = kinds.next() else {
+            return Err(self.wrong("it has no line: write for example line = \"GPIO17\""));
+        };
+        let allowed = [&[kind][..], &groups.concat(), &["class"]].concat();
+        if let Some((other, ..)) = kinds.find(|(other, ..)| !allowed.contains(other)) {
+            return Err(self.wrong(format_args!("it has both a `{kind}` and a `{other}`")));
         }
+        for entry in &self.entries {
+            if !allowed.iter().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
+                let hint = hint(&entry.key, allowed.iter().copied());
+                return Err(self.wrong_at(Some(entry), format_args!("unknown key `{}`{hint}", entry.key)));
+            }
+        }
+        parse(self)
+    }
+
+    fn led(&self) -> Result<Device, String> {
+        let name = self.get("led", |text| Ok(input::bare(text).to_owned()))?.unwrap_or_default();
+        self.output(&format!("led {name}"), devices::Kind::Led(name))
+    }
+
+    fn pwm_output(&self) -> Result<Device, String> {
+        let pwm = self.pwm()?;
+        let line = self.get("line", line_of_pin)?.unwrap_or(format!("{}:{}", pwm.chip, pwm.channel));
+        let is_active_low = self.get("active-low", switch)?.unwrap_or_default();
+        Ok(Device { is_active_low, ..self.output(&line, devices::Kind::Pwm(pwm))? })
+    }
+
+    fn program_output(&self) -> Result<Device, String> {
+        let program = self.program("command")?;
+        self.output(&program.words[0], devices::Kind::Command(program.clone()))
+    }
+
+    fn file_sensor(&self) -> Result<Device, String> {
+        let file = self.get("sensor", |text| input::path(text, None))?.unwrap_or_default();
+        self.sensor(&file.display().to_string(), Source::File(file.clone()))
+    }
+
+    fn program_sensor(&self) -> Result<Device, String> {
+        let program = self.program("sensor-command")?;
+        self.sensor(&program.words[0], Source::Program(program.clone()))
     }
 
     fn output(&self, line: &str, kind: devices::Kind) -> Result<Device, String> {
@@ -348,12 +353,9 @@ impl Section<'_> {
 
     fn pwm(&self) -> Result<Pwm, String> {
         let channel = |text: &str| {
-            let (chip, channel) = input::bare(text).rsplit_once(':')?;
-            Some((chip.to_owned(), channel.parse().ok()?))
-        };
-        let channel = |text: &str| {
-            channel(text)
-                .ok_or_else(|| format!("{text:?} is no channel: write CHIP:CHANNEL, for example pwmchip0:0"))
+            let wrong = || format!("{text:?} is no channel: write CHIP:CHANNEL, for example pwmchip0:0");
+            let (chip, number) = input::bare(text).rsplit_once(':').ok_or_else(wrong)?;
+            Ok((chip.to_owned(), number.parse().map_err(|_| wrong())?))
         };
         let (chip, channel) = self.get("pwm", channel)?.unwrap_or_default();
         let pulses = match (self.time("shortest-pulse")?, self.time("longest-pulse")?) {
@@ -405,9 +407,7 @@ impl Section<'_> {
             offset: self.number("offset")?.unwrap_or_default(),
             plausible: self.number("min")?.unwrap_or(f64::NEG_INFINITY)
                 ..=self.number("max")?.unwrap_or(f64::INFINITY),
-            retries: self
-                .get("retries", |text| input::whole(text, 0..=100))?
-                .map_or(RETRIES, |count| count as u32),
+            retries: self.get("retries", |text| input::whole(text, 0..=100))?.unwrap_or(RETRIES) as u32,
             unit: unit.or(kernel_unit.map(str::to_owned)).unwrap_or_default(),
             interval: self.time("interval")?.unwrap_or(MEASURE_EVERY).max(Duration::from_secs(1)),
             change: self.number("change")?.unwrap_or_default(),
@@ -419,6 +419,9 @@ impl Section<'_> {
     }
 
     fn counter(&self) -> Result<Device, String> {
+        if self.get("counter", switch)? != Some(true) {
+            return self.line();
+        }
         let (device, interval) = (self.line()?, self.time("interval")?.unwrap_or(MEASURE_EVERY));
         if device.line.is_empty() || device.is_output() {
             return Err(self.wrong("a counter needs an input line: write for example line = \"GPIO17\""));
@@ -433,30 +436,6 @@ impl Section<'_> {
             interval: scaled(interval),
         };
         Ok(Device { counter: Some(counter), ..device })
-    }
-
-    /// Returns the kind of device, and rejects keys that this kind does not allow.
-    fn check_keys(&self) -> Result<&'static str, String> {
-        let mut kinds = KINDS.iter().filter(|(kind, _)| self.entry(kind).is_some());
-        let Some((kind, own)) = kinds.next() else {
-            return Err(self.wrong("it has no line: write for example line = \"GPIO17\""));
-        };
-        if let Some((other, _)) = kinds.find(|(other, _)| !own.contains(other)) {
-            return Err(self.wrong(format_args!("it has both a `{kind}` and a `{other}`")));
-        }
-        let shared: &[&str] = match *kind {
-            "sensor" | "sensor-command" => &SENSOR,
-            "counter" => &[],
-            _ => &RULES,
-        };
-        let known = || own.iter().chain(shared).copied().chain(["class"]);
-        for entry in &self.entries {
-            if !known().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
-                let hint = hint(&entry.key, known());
-                return Err(self.wrong_at(Some(entry), format_args!("unknown key `{}`{hint}", entry.key)));
-            }
-        }
-        Ok(kind)
     }
 
     /// A line is an input unless `direction` or an output-only key makes it an output.
@@ -494,9 +473,7 @@ impl Section<'_> {
             failsafe: failsafe.map(|level| Failsafe { level, after: after.unwrap_or(FAILSAFE_AFTER) }),
             on_max: self.time("longest-on")?,
             interlock: group.map(|group| Interlock { group, pause: pause.unwrap_or_default() }),
-            is_shut_alone: self
-                .word("when-cut-off", &[("obey", false), ("wires-only", true)])?
-                .unwrap_or_default(),
+            is_shut_alone: self.word("when-cut-off", &[("obey", false), ("wires-only", true)])? == Some(true),
             pulse: self.time("pulse")?,
             runs_at_startup: self.get("run-at-startup", switch)?.unwrap_or(true),
         };

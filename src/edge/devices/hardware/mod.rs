@@ -18,6 +18,7 @@ use solder_control::device::{Level, ListedLine};
 use super::settings::{Chips, Device, Kind};
 
 pub use self::named::{sensor_names, unit_of_sensor};
+pub use self::sensor::{Sensor, Source};
 use self::simulated::{Dimmer, Simulated};
 use self::sysfs::{Channel, Led};
 
@@ -77,7 +78,7 @@ impl Hardware {
     /// its `chip:offset` name. The error is a message for the user.
     pub(super) fn find(&self, device: &Device) -> Result<Option<String>, String> {
         match (&device.kind, self) {
-            (Kind::Sensor(_), _) => sensor::named_channel(Path::new(&device.line)).map(|_| None),
+            (Kind::Sensor(sensor), _) => sensor.source.check().map(|()| None),
             (Kind::Led(_) | Kind::Pwm(_), Hardware::Simulated(_)) => Ok(None),
             (Kind::Led(name), _) => sysfs::led(Path::new(SYS), name).map(|_| None),
             (Kind::Pwm(pwm), _) => sysfs::has_channel(Path::new(SYS), pwm).map(|()| None),

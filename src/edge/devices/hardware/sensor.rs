@@ -1,4 +1,8 @@
-//! Reads sensor values from the kernel's files, from files that programs write, and from the output of programs.
+//! The kinds of sensor, and how to read them: from the kernel's files, from files that programs write, and from the
+//! output of programs.
+//!
+//! A new kind is a variant of [`Source`] and a row in the config parser's table of kinds. The controller, MQTT and the
+//! web UI see only a number and a unit.
 //!
 //! ```text
 //!   21562                                      a file of /sys, in thousandths of a degree
@@ -12,22 +16,27 @@
 use std::{
     fs::File,
     io::{self, Read as _},
+    ops::RangeInclusive,
     os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _},
-    path::Path,
-    time::Instant,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
 };
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use solder_base::input;
+use solder_control::device::controller::SensorSpec;
 
 use super::{
     SYS,
     named::{self, Channel},
 };
 use crate::{
-    devices::settings::{FILE_TIME_LIMIT, Source},
-    programs::Place,
+    devices::check::{check_file, check_program},
+    programs::{Place, Program},
 };
+
+/// How long reading a sensor's file may take. A 1-Wire bus needs almost a second for each thermometer.
+const FILE_TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// Larger than any sensor value. The limit matters if the file is not a sensor.
 const FILE_BYTES_MAX: u64 = 4096;
@@ -51,7 +60,63 @@ const CHECKSUM: &str = "has a wrong checksum: check the cable and the pull-up re
 const GROUNDED: &str = "has only zeros: the data line of the 1-Wire bus is connected to ground";
 const RESET: &str = "says 85 °C, as a 1-Wire thermometer does that has just lost its power: check its supply";
 
+/// A device whose state is a number that is read periodically.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sensor {
+    pub source: Source,
+    /// The number is multiplied by this.
+    pub scale: f64,
+    /// This is added after scaling.
+    pub offset: f64,
+    /// A value outside this range counts as a failed read.
+    pub plausible: RangeInclusive<f64>,
+    pub retries: u32,
+    pub unit: String,
+    pub interval: Duration,
+    /// Smaller changes are not published.
+    pub change: f64,
+}
+
+/// The kinds of sensor, by where their number comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A file that the kernel or a program updates, or the name of a kernel sensor such as `bme280/temperature`.
+    File(PathBuf),
+    /// A program that prints the number.
+    Program(Program),
+}
+
+/// Settings hold no `NaN`.
+impl Eq for Sensor {}
+
+impl Sensor {
+    /// Applies the scale and the offset, and rejects an implausible result.
+    pub(in crate::devices) fn convert(&self, number: f64) -> Result<f64, String> {
+        let value = number * self.scale + self.offset;
+        let implausible = || format!("its value {value:.3} is outside `min` and `max`. Check the sensor");
+        self.plausible.contains(&value).then_some(value).ok_or_else(implausible)
+    }
+
+    pub(in crate::devices) fn spec(self) -> SensorSpec {
+        let Sensor { source, unit, interval, change, retries, .. } = self;
+        let (is_program, time_limit) = match source {
+            Source::File(_) => (false, FILE_TIME_LIMIT),
+            Source::Program(program) => (true, program.time_limit),
+        };
+        SensorSpec { unit, interval, time_limit, change, retries, is_program }
+    }
+}
+
 impl Source {
+    /// Checks that the sensor exists, without reading it.
+    pub(super) fn check(&self) -> Result<(), String> {
+        match self {
+            Source::File(file) if file.is_absolute() => check_file(file, false),
+            Source::File(name) => named_channel(name).map(drop),
+            Source::Program(program) => check_program(program),
+        }
+    }
+
     /// Returns the number as it was read, and the value with the kernel's scale. `last` is the previous number.
     pub(in crate::devices) async fn read(
         self,
@@ -61,16 +126,7 @@ impl Source {
     ) -> Result<(f64, f64), String> {
         match self {
             // A sensor on a slow bus takes up to a second, and one on a broken bus may never return.
-            Source::File(file) => {
-                smol::unblock(move || {
-                    let Some(channel) = named_channel(&file)? else {
-                        return measure(&file, last).map(|number| (number, number));
-                    };
-                    measure(&channel.file, last)
-                        .map(|number| (number, (number + channel.offset) * channel.scale))
-                })
-                .await
-            }
+            Source::File(file) => smol::unblock(move || read_scaled(&file, last)).await,
             Source::Program(program) => match &*place.run(name, program, None).await? {
                 "" => Err("its program has printed nothing".to_owned()),
                 text => number_in(text)
@@ -83,9 +139,14 @@ impl Source {
 
 /// A relative path that does not exist is the name of a sensor. It is looked up for each read, because a driver may be
 /// loaded later.
-pub(super) fn named_channel(file: &Path) -> Result<Option<Channel>, String> {
+fn named_channel(file: &Path) -> Result<Option<Channel>, String> {
     let is_name = file.is_relative() && !file.exists();
     is_name.then(|| named::find(Path::new(SYS), &file.to_string_lossy())).transpose()
+}
+
+fn read_scaled(file: &Path, last: Option<f64>) -> Result<(f64, f64), String> {
+    let Some(channel) = named_channel(file)? else { return measure(file, last).map(|raw| (raw, raw)) };
+    measure(&channel.file, last).map(|raw| (raw, (raw + channel.offset) * channel.scale))
 }
 
 fn measure(file: &Path, last: Option<f64>) -> Result<f64, String> {
@@ -184,7 +245,7 @@ fn number_in(text: &str) -> Result<f64, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, os::unix::fs::symlink, path::PathBuf};
+    use std::{fs, os::unix::fs::symlink};
 
     use tempfile::TempDir;
 
