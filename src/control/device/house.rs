@@ -84,17 +84,14 @@ impl Board {
 
     /// Finds a device's line in the list of an older version. Such a list names a device only as the user of a line.
     fn line_of(&self, name: &str) -> Option<Listed> {
-        let list = self.list.as_ref().filter(|list| list.devices.is_none())?;
-        let line = list.lines.iter().find(|line| line.device() == Some(name))?;
+        let (_, line) = self.list.as_ref()?.v0_1_devices().find(|(device, _)| *device == name)?;
         Some(Listed { line: line.name.clone(), direction: line.direction.clone(), ..Listed::default() })
     }
 
     /// Returns all devices that may exist on this board. `board` is the board's name.
     fn names(&self, board: &str) -> Vec<DeviceName> {
-        let list = self.list.iter();
-        let listed = list.clone().flat_map(|list| &list.devices).flat_map(BTreeMap::keys).map(String::as_str);
-        let of_lines = list.filter(|list| list.devices.is_none()).flat_map(|list| &list.lines);
-        let of_lines = of_lines.filter_map(|line| line.device());
+        let listed = self.listed().into_iter().flat_map(BTreeMap::keys).map(String::as_str);
+        let of_lines = self.list.iter().flat_map(BoardList::v0_1_devices).map(|(name, _)| name);
         let known = self.devices.keys().map(String::as_str);
         let of_lines = of_lines.filter(|name| name.len() < super::ListedLine::DEVICE_BYTES_MAX);
         let names: BTreeSet<&str> = known.chain(listed).chain(of_lines).collect();
@@ -119,10 +116,9 @@ impl House {
     pub fn begin_anew(mut self) -> House {
         for board in self.boards.values_mut() {
             board.had_list = board.list.take().is_some();
-            board
-                .devices
-                .values_mut()
-                .for_each(|old| *old = Device { last: old.last.take(), ..Device::default() });
+            for device in board.devices.values_mut() {
+                *device = Device { last: device.last.take(), ..Device::default() };
+            }
         }
         House { is_cut_off: false, changed: Changed::default(), ..self }
     }

@@ -18,6 +18,7 @@
 mod action;
 mod automation;
 mod closed;
+mod compat;
 pub mod controller;
 mod house;
 mod level;

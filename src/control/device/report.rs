@@ -147,10 +147,6 @@ impl BoardList {
         let board = std::str::from_utf8(key).ok()?.strip_prefix(DEVICES)?;
         (!board.is_empty() && !board.contains('/')).then_some(board)
     }
-
-    pub fn claims_commands(&self) -> bool {
-        self.protocol >= 1
-    }
 }
 
 /// A GPIO line in a board's list.

@@ -17,8 +17,8 @@ pub(super) fn places(list: &BoardList, known: &BTreeSet<String>) -> BTreeMap<Str
     let listed =
         listed.map(|(name, one)| (name.clone(), (place(list, &one.line), one.direction == "output")));
     let mut places: BTreeMap<String, Place> = listed.collect();
-    for line in list.lines.iter().filter(|_| list.devices.is_none()) {
-        if let Some(name) = line.device().and_then(|name| whole(name, known)) {
+    for (name, line) in list.v0_1_devices() {
+        if let Some(name) = whole(name, known) {
             places.entry(name).or_insert_with(|| (line.place.clone(), line.direction == "output"));
         }
     }
