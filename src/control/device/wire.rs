@@ -19,7 +19,8 @@ pub struct Wire {
     pub if_unknown: Option<IfUnknown>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum Trigger {
     /// The output is on as long as the input is.
     #[default]
@@ -27,6 +28,7 @@ pub enum Trigger {
     /// Each press toggles the output.
     Toggle,
     /// The output is on during a press, and for this time after it.
+    #[display("hold {}", input::write_duration(*_0))]
     Hold(Duration),
 }
 
@@ -127,11 +129,7 @@ impl Wire {
 
 impl fmt::Display for Wire {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.trigger {
-            Trigger::Follow => f.write_str("follow")?,
-            Trigger::Toggle => f.write_str("toggle")?,
-            Trigger::Hold(time) => write!(f, "hold {}", input::write_duration(time))?,
-        }
+        write!(f, "{}", self.trigger)?;
         if let Some((name, _)) = GESTURES[1..].iter().find(|(_, gesture)| *gesture == self.gesture) {
             write!(f, " on {name}")?;
         }

@@ -57,7 +57,7 @@ impl Done {
 }
 
 /// Why a command did not succeed.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display, derive_more::From)]
 pub enum Failure {
     /// The device cannot do it. The command will never take effect.
     Device(String),

@@ -12,7 +12,6 @@ mod clock;
 mod control;
 pub mod dangling;
 mod fail_safe;
-mod find;
 mod handle;
 mod hardware;
 mod lines;
@@ -34,10 +33,9 @@ pub use self::{
     check::check_hardware,
     control::{Command, When},
     fail_safe::drive_to_safe_levels,
-    find::find,
     handle::{Client, Done, Failure, Handle, Levels, Order, PinCall, PinError, Reported, Requests},
     hardware::{Sensor, Source, sensor_names, unit_of_sensor},
-    names::{device_name, line_of_pin, plain_name},
+    names::{device_name, find, line_of_pin, plain_name},
     past::{Change, Measured, Past, Told, add_past},
     retired::retire,
     settings::{Chips, Device, Drive, Kind, Pwm, Settings},

@@ -61,15 +61,15 @@ impl Claim {
         loop {
             let (rows, _) = cluster.read_here(KeyRange::single(KEY.as_bytes())).await?;
             let (origins, _) = cluster.read_here(KeyRange::single(origin_key.clone())).await?;
-            let known = origins.first().map(|row| String::from_utf8_lossy(&row.value).into_owned());
-            let parts = known.as_ref().and_then(|known| known.split_once(' '));
-            let is_copy = parts.is_some_and(|(was_hardware, was_name)| {
-                was_hardware != hardware && was_name != cluster.name()
-            });
-            let claim = rows.first().and_then(|row| Claim::parse(&row.value)).filter(|_| !is_copy);
+            let stored_origin = origins.first().map(|row| String::from_utf8_lossy(&row.value));
+            let is_copy = stored_origin.as_ref().and_then(|text| text.split_once(' ')).is_some_and(
+                |(old_hardware, old_name)| old_hardware != hardware && old_name != cluster.name(),
+            );
+            let is_origin_current = stored_origin.as_deref() == Some(&*origin);
             let mut writes = vec![put(origin_key.clone(), &*origin, LeaseId::NONE)];
-            match claim {
-                Some(claim) if known.as_ref() == Some(&origin) || !cluster.is_current() => return Ok(claim),
+            match rows.first().and_then(|row| Claim::parse(&row.value)).filter(|_| !is_copy) {
+                // Without a quorum, the origin cannot be updated now.
+                Some(claim) if is_origin_current || !cluster.is_current() => return Ok(claim),
                 Some(_) => {}
                 None => writes.push(Claim::new().put()),
             }

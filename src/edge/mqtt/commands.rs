@@ -6,7 +6,7 @@ use smol::{LocalExecutor, Task, lock::Semaphore};
 use solder_base::signal::within;
 use solder_control::device::{Action, DeviceName};
 
-use crate::devices::{Client, Command, Failure, View, When};
+use crate::devices::{Client, Command, View, When};
 
 /// The maximum number of devices with an unfinished command.
 const DEVICES_MAX: usize = 256;
@@ -48,11 +48,7 @@ impl Commands {
             };
             let client = Client { name: CLIENT.to_owned(), is_here: false };
             if let Err(failure) = view.command(&name, &Command::Act(action), &client, When::Now).await {
-                let why = match failure {
-                    Failure::Device(why) | Failure::Away(why) | Failure::Unknown(why) => why,
-                    Failure::Cluster(error) => error.to_string(),
-                };
-                log::warn!("a command by MQTT for {name} did not succeed: {why}");
+                log::warn!("a command by MQTT for {name} did not succeed: {failure}");
             }
         });
         self.tasks.insert(device, task);

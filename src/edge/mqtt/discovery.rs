@@ -184,7 +184,7 @@ pub(super) fn config(
     let (topics, version) = (&ids.topics, env!("CARGO_PKG_VERSION"));
     let mut config = json!({
         "device": {
-            "identifiers": [identifier(&ids.topics, &ids.board(board))],
+            "identifiers": [identifier(topics, &ids.board(board))],
             "name": board, "manufacturer": "Solder", "sw_version": version,
         },
         "origin": {"name": "Solder", "sw_version": version},

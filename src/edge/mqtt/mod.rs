@@ -69,14 +69,10 @@ impl Broker {
     /// versions did not decode them.
     fn logins(&self) -> Vec<(String, String)> {
         let Some(written) = &self.user else { return Vec::new() };
+        let decode = |text: &str| String::from_utf8(decode_path(text).ok()?).ok();
         let decoded = decode(&written.0).zip(decode(&written.1)).filter(|decoded| decoded != written);
         [written.clone()].into_iter().chain(decoded).collect()
     }
-}
-
-/// Returns `None` if the text is not valid percent-encoding.
-fn decode(text: &str) -> Option<String> {
-    String::from_utf8(decode_path(text).ok()?).ok()
 }
 
 /// Publishes until the future is dropped. Reconnects whenever the connection to the broker is lost.

@@ -44,6 +44,7 @@ pub(super) struct Message {
 }
 
 /// Tracks the messages that the broker retains for this cluster.
+#[derive(Default)]
 pub(super) struct Publication {
     ids: Identifiers,
     /// The digest of each retained payload, by topic.
@@ -61,9 +62,7 @@ pub(super) struct Publication {
 
 impl Publication {
     pub(super) fn new(topics: Topics) -> Publication {
-        let (retained, configs, boards, gone, messages) = Default::default();
-        let ids = Identifiers::new(topics);
-        Publication { ids, retained, configs, boards, gone, is_certain: false, messages }
+        Publication { ids: Identifiers::new(topics), ..Publication::default() }
     }
 
     pub(super) fn topics(&self) -> &Topics {
@@ -310,12 +309,11 @@ impl Publication {
                 shape.is_some_and(|shape| *part != Part::Level || shape.dims)
             }
         };
-        let board = |topic: &Topic| match topic {
-            Topic::Board(board) => board.clone(),
-            Topic::Device(name, _) => name.board.clone(),
+        let is_stale = |topic: &Topic| {
+            let (Topic::Board(board) | Topic::Device(DeviceName { board, .. }, _)) = topic;
+            may_remove(board) && !is_known(topic)
         };
-        let mut old: Vec<&(String, Topic)> =
-            kept.iter().filter(|(_, topic)| may_remove(&board(topic)) && !is_known(topic)).collect();
+        let mut old: Vec<&(String, Topic)> = kept.iter().filter(|(_, topic)| is_stale(topic)).collect();
         old.sort_by_key(|(_, topic)| matches!(topic, Topic::Device(_, Part::Availability)));
         for topic in old_configs.iter().chain(old.into_iter().map(|(topic, _)| topic)) {
             self.configs.remove(topic);

@@ -2,7 +2,6 @@
 
 use std::{
     collections::VecDeque,
-    fmt,
     net::TcpStream,
     time::{Duration, Instant},
 };
@@ -98,17 +97,16 @@ impl Session {
         let mut connection = Connection::<Client>::with_options(Version::V3_1_1, options);
         connection.set_auto_pub_response(true);
         connection.set_pingresp_recv_timeout(KEEP_ALIVE.as_millis() as u64 / 2);
-        let ((ping, pong, pings, responder, received), confirmed) = (Default::default(), Instant::now());
         let mut session = Session {
             stream,
             connection,
-            ping,
-            pong,
+            ping: None,
+            pong: None,
             is_accepted: false,
-            pings,
-            confirmed,
-            responder,
-            received,
+            pings: VecDeque::new(),
+            confirmed: Instant::now(),
+            responder: None,
+            received: Vec::new(),
         };
         let mut connect = v3_1_1::Connect::builder()
             .client_id(client)
@@ -121,8 +119,7 @@ impl Session {
         if let Some((user, password)) = login {
             connect = connect.user_name(&**user).map_err(told)?.password(&**password).map_err(told)?;
         }
-        let connect = connect.build().map_err(told)?;
-        let events = session.connection.checked_send(connect);
+        let events = session.connection.checked_send(connect.build().map_err(told)?);
         session.follow(events).await?;
         while !session.is_accepted {
             let input = session.input().await?;
@@ -289,8 +286,7 @@ impl Session {
             Input::Bytes(bytes) if bytes.is_empty() => Err("the broker has closed the connection".to_owned()),
             Input::Bytes(bytes) => self.parse(&bytes).await,
             Input::Due(kind) => {
-                let timer = if kind == TimerKind::PingreqSend { &mut self.ping } else { &mut self.pong };
-                *timer = None;
+                self.set_timer(kind, None);
                 let events = self.connection.notify_timer_fired(kind);
                 self.follow(events).await
             }
@@ -331,16 +327,10 @@ impl Session {
                 }
                 Event::NotifyPacketReceived(packet) => self.hear(&packet)?,
                 Event::RequestTimerReset { kind, duration_ms } => {
-                    let at = Some(Instant::now() + Duration::from_millis(duration_ms));
-                    match kind {
-                        TimerKind::PingreqSend => self.ping = at,
-                        TimerKind::PingrespRecv => self.pong = at,
-                        TimerKind::PingreqRecv => {}
-                    }
+                    self.set_timer(kind, Some(Instant::now() + Duration::from_millis(duration_ms)));
                 }
-                Event::RequestTimerCancel(TimerKind::PingreqSend) => self.ping = None,
-                Event::RequestTimerCancel(TimerKind::PingrespRecv) => self.pong = None,
-                Event::RequestTimerCancel(_) | Event::NotifyPacketIdReleased(_) => {}
+                Event::RequestTimerCancel(kind) => self.set_timer(kind, None),
+                Event::NotifyPacketIdReleased(_) => {}
                 Event::NotifyError(error) => {
                     return Err(format!("the broker breaks the protocol: {error:?}"));
                 }
@@ -348,6 +338,14 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    fn set_timer(&mut self, kind: TimerKind, at: Option<Instant>) {
+        match kind {
+            TimerKind::PingreqSend => self.ping = at,
+            TimerKind::PingrespRecv => self.pong = at,
+            TimerKind::PingreqRecv => {}
+        }
     }
 
     fn hear(&mut self, packet: &Packet) -> Result<(), String> {
@@ -391,6 +389,6 @@ async fn connect(broker: &Broker) -> Result<Async<TcpStream>, String> {
     Err(last)
 }
 
-fn told(error: impl fmt::Display) -> String {
+fn told(error: impl ToString) -> String {
     error.to_string()
 }

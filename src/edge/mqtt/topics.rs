@@ -26,7 +26,9 @@ pub(super) struct Topics {
     prefix: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// One of a device's topics. Its name is the topic's last level, except for `State`, which has no level of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub(super) enum Part {
     State,
     Level,
@@ -35,12 +37,7 @@ pub(super) enum Part {
     Set,
 }
 
-const PARTS: [(Part, &str); 4] = [
-    (Part::Level, "level"),
-    (Part::Availability, AVAILABILITY),
-    (Part::Attributes, "attributes"),
-    (Part::Set, "set"),
-];
+const PARTS: [Part; 4] = [Part::Level, Part::Availability, Part::Attributes, Part::Set];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
@@ -81,7 +78,7 @@ impl Topics {
     /// Returns filters that together match all retained topics of boards and devices, but no command topic.
     pub(super) fn retained(&self) -> [String; 4] {
         let prefix = &self.prefix;
-        let of_devices = [Part::Level, Part::Availability, Part::Attributes].map(Part::name);
+        let of_devices = [Part::Level, Part::Availability, Part::Attributes];
         let [level, availability, attributes] = of_devices.map(|part| format!("{prefix}/+/+/{part}"));
         [format!("{prefix}/+/+"), level, availability, attributes]
     }
@@ -97,7 +94,7 @@ impl Topics {
             name => name,
         };
         let topic = format!("{}/{}/{name}", self.prefix, escape(&device.board));
-        if part == Part::State { topic } else { format!("{topic}/{}", part.name()) }
+        if part == Part::State { topic } else { format!("{topic}/{part}") }
     }
 
     /// Parses a topic. Returns `None` unless it belongs to a board or device of this cluster.
@@ -110,25 +107,15 @@ impl Topics {
         let part = match part {
             None if name == AVAILABILITY => return Some(Topic::Board(board)),
             None => Part::State,
-            Some(part) => PARTS.iter().find(|(_, name)| *name == part)?.0,
+            Some(part) => PARTS.into_iter().find(|known| known.to_string() == part)?,
         };
         Some(Topic::Device(DeviceName { board, name: unescape(name)? }, part))
     }
 }
 
-impl Part {
-    fn name(self) -> &'static str {
-        PARTS.iter().find(|(part, _)| *part == self).map_or("", |(_, name)| name)
-    }
-}
-
-fn is_hexadecimal(byte: u8) -> bool {
-    byte.is_ascii_digit() || (b'A'..=b'F').contains(&byte)
-}
-
 /// Tells whether the text starts with an escape sequence.
 fn is_escape(text: &[u8]) -> bool {
-    matches!(text, [b',', high, low, ..] if is_hexadecimal(*high) && is_hexadecimal(*low))
+    matches!(text, [b',', b'0'..=b'9' | b'A'..=b'F', b'0'..=b'9' | b'A'..=b'F', ..])
 }
 
 /// Tells whether a character must be escaped. Brokers may reject control characters and Unicode noncharacters (MQTT

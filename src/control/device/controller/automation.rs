@@ -87,17 +87,16 @@ pub(super) struct Runner {
 
 impl Runner {
     fn new(automation: Automation, demand: bool, is_requested: bool) -> Runner {
-        let (until_s, is_planned, value, was_known, is_overridden, progress) = Default::default();
         Runner {
             automation,
             demand,
-            until_s,
-            is_planned,
-            value,
-            was_known,
+            until_s: None,
+            is_planned: false,
+            value: None,
+            was_known: false,
             is_requested,
-            is_overridden,
-            progress,
+            is_overridden: false,
+            progress: Progress::default(),
         }
     }
 

@@ -129,6 +129,7 @@ pub struct Controller {
 }
 
 /// The state of the connection to the cluster.
+#[derive(Default)]
 struct Link {
     has_quorum: bool,
     /// When `has_quorum` last changed.
@@ -141,8 +142,9 @@ struct Link {
     unsynced_since: Option<Duration>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum SyncState {
+    #[default]
     Needed,
     Running,
     Done,
@@ -151,18 +153,10 @@ enum SyncState {
 impl Controller {
     /// Starts at time zero, without a quorum. `rows` come from this board's own store, which may be out of date.
     pub fn new(config: Config, rows: &[RevRecord], local: SavedOutputs, durable: &SavedOutputs) -> Self {
-        let (since, sync) = (Duration::ZERO, SyncState::Needed);
         let mut controller = Controller {
             devices: BTreeMap::new(),
             keys: Keys::default(),
-            link: Link {
-                has_quorum: false,
-                since,
-                sync,
-                is_late: true,
-                has_synced: false,
-                unsynced_since: None,
-            },
+            link: Link { is_late: true, ..Link::default() },
             inputs: Inputs::default(),
             publisher: Publisher::new(config.report_bytes_per_day),
             persistence: Persistence::new(config.start_number, durable),

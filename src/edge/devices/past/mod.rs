@@ -73,10 +73,9 @@ impl Past {
         loop {
             let reports = own.reports().await;
             self.0.series.borrow_mut().see(self.now(), &reports);
-            let changed = if let Some(left) = next.checked_sub(self.now()) {
-                within(left, changes.recv()).await
-            } else {
-                None
+            let changed = match next.checked_sub(self.now()) {
+                Some(left) => within(left, changes.recv()).await,
+                None => None,
             };
             match changed {
                 Some(Err(_)) => return,
