@@ -2,11 +2,18 @@
 
 use super::{BoardList, ListedLine};
 
+impl ListedLine {
+    /// The kernel keeps 31 bytes of a consumer name, so it truncates longer device names.
+    pub const DEVICE_BYTES_MAX: usize = 24;
+}
+
 impl BoardList {
     /// Returns the devices in a list of version 0.1, each with its line. That version names a device only as the
     /// consumer of a line, so a name may be truncated. Returns nothing for the list of a later version.
     pub fn v0_1_devices(&self) -> impl Iterator<Item = (&str, &ListedLine)> {
-        self.lines.iter().filter(|_| self.devices.is_none()).filter_map(|line| Some((line.device()?, line)))
+        let lines = self.lines.iter().filter(|_| self.devices.is_none());
+        let devices = lines.filter_map(|line| Some((line.user.strip_prefix("solder ")?, line)));
+        devices.filter(|(name, _)| !name.is_empty())
     }
 
     /// Boards of version 0.2.0 and older execute commands without claiming them.

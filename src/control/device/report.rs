@@ -162,16 +162,6 @@ pub struct ListedLine {
     pub user: String,
 }
 
-impl ListedLine {
-    /// The kernel keeps 31 bytes of `user`, so it truncates longer device names.
-    pub const DEVICE_BYTES_MAX: usize = 24;
-
-    /// The device that uses the line.
-    pub fn device(&self) -> Option<&str> {
-        self.user.strip_prefix("solder ").filter(|name| !name.is_empty())
-    }
-}
-
 /// The static properties of a device. They appear both in its reports and in its board's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]

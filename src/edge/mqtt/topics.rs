@@ -26,9 +26,7 @@ pub(super) struct Topics {
     prefix: String,
 }
 
-/// One of a device's topics. Its name is the topic's last level, except for `State`, which has no level of its own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-#[display(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
     State,
     Level,
@@ -37,7 +35,12 @@ pub(super) enum Part {
     Set,
 }
 
-const PARTS: [Part; 4] = [Part::Level, Part::Availability, Part::Attributes, Part::Set];
+const PARTS: [(Part, &str); 4] = [
+    (Part::Level, "level"),
+    (Part::Availability, AVAILABILITY),
+    (Part::Attributes, "attributes"),
+    (Part::Set, "set"),
+];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
@@ -78,7 +81,7 @@ impl Topics {
     /// Returns filters that together match all retained topics of boards and devices, but no command topic.
     pub(super) fn retained(&self) -> [String; 4] {
         let prefix = &self.prefix;
-        let of_devices = [Part::Level, Part::Availability, Part::Attributes];
+        let of_devices = [Part::Level, Part::Availability, Part::Attributes].map(Part::name);
         let [level, availability, attributes] = of_devices.map(|part| format!("{prefix}/+/+/{part}"));
         [format!("{prefix}/+/+"), level, availability, attributes]
     }
@@ -94,7 +97,7 @@ impl Topics {
             name => name,
         };
         let topic = format!("{}/{}/{name}", self.prefix, escape(&device.board));
-        if part == Part::State { topic } else { format!("{topic}/{part}") }
+        if part == Part::State { topic } else { format!("{topic}/{}", part.name()) }
     }
 
     /// Parses a topic. Returns `None` unless it belongs to a board or device of this cluster.
@@ -107,9 +110,15 @@ impl Topics {
         let part = match part {
             None if name == AVAILABILITY => return Some(Topic::Board(board)),
             None => Part::State,
-            Some(part) => PARTS.into_iter().find(|known| known.to_string() == part)?,
+            Some(part) => PARTS.iter().find(|(_, name)| *name == part)?.0,
         };
         Some(Topic::Device(DeviceName { board, name: unescape(name)? }, part))
+    }
+}
+
+impl Part {
+    fn name(self) -> &'static str {
+        PARTS.iter().find(|(part, _)| *part == self).map_or("", |(_, name)| name)
     }
 }
 
