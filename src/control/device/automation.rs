@@ -18,6 +18,7 @@ use super::{DeviceName, IfUnknown, Part, Window, Wire, action::shown, parse_leve
 /// Limits the work of finding the next change.
 const WINDOWS_MAX: usize = 24;
 
+/// A rule that switches an output, with its optional condition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Automation {
     pub rule: Rule,

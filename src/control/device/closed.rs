@@ -1,6 +1,7 @@
-//! Protects the keys below `devices/` that only boards may write. These keys are called *closed*.
+//! Protects the keys below `devices/` that only boards may write.
 //!
-//! Solder trusts a closed key to hold what a board has reported, so clients with limited permissions may not change it.
+//! Solder trusts a protected key to hold what a board has reported, so clients with limited permissions may not
+//! change it.
 //!
 //! | key | written by |
 //! |---|---|
@@ -13,8 +14,8 @@ use super::{DEVICES, DeviceName, Part};
 
 /// Returns the part of the range that a limited client may not write.
 ///
-/// Unless the range is a single key, all of `devices/` is closed. A lock, for example, creates a key in its range whose
-/// name is not known in advance.
+/// Unless the range is a single key, all of `devices/` is protected. A lock, for example, creates a key in its range
+/// whose name is not known in advance.
 pub fn closed_to_write(range: &KeyRange) -> Option<KeyRange> {
     if range.is_single() {
         closed_to_delete(range)
@@ -24,7 +25,7 @@ pub fn closed_to_write(range: &KeyRange) -> Option<KeyRange> {
 }
 
 /// Returns the part of the range that a limited client may not delete. The result may also cover keys that are not
-/// closed.
+/// protected.
 pub fn closed_to_delete(range: &KeyRange) -> Option<KeyRange> {
     let part = range.overlap(&KeyRange::prefix(DEVICES.as_bytes()))?;
     let is_open = if part.is_single() {

@@ -5,8 +5,8 @@
 //! | includes the device | present | healthy, or failed with a reason |
 //! | includes the device | missing | offline, with its last seen state |
 //! | does not include it | | removed |
-//! | is from an older version | missing, like all reports of the board | offline, if it was seen before |
-//! | is from an older version | missing, but the board has other reports | removed |
+//! | is from version 0.1 | missing, like all reports of the board | offline, if it was seen before |
+//! | is from version 0.1 | missing, but the board has other reports | removed |
 //! | is from a board that is not a member | | removed |
 //!
 //! A command is pending until a report or the key `reason` has caught up with the revision of `set`.
@@ -77,12 +77,12 @@ struct Device {
 }
 
 impl Board {
-    /// Returns the devices in the board's list. Older versions do not list their devices.
+    /// Returns the devices in the board's list. Version 0.1 does not list its devices.
     fn listed(&self) -> Option<&BTreeMap<String, Listed>> {
         self.list.as_ref()?.devices.as_ref()
     }
 
-    /// Finds a device's line in the list of an older version. Such a list names a device only as the user of a line.
+    /// Finds a device's line in a list of version 0.1. Such a list names a device only as the user of a line.
     fn line_of(&self, name: &str) -> Option<Listed> {
         let (_, line) = self.list.as_ref()?.v0_1_devices().find(|(device, _)| *device == name)?;
         Some(Listed { line: line.name.clone(), direction: line.direction.clone(), ..Listed::default() })
@@ -207,7 +207,7 @@ impl House {
         let id = board.list.as_ref().map_or("", |list| &list.member);
         // A member publishes its name soon after its start.
         let is_named = || self.members.values().any(|member| member == name || member.is_empty());
-        // Older versions do not write their member ID.
+        // Version 0.1 does not write its member ID.
         self.members.is_empty() || if id.is_empty() { is_named() } else { self.members.contains_key(id) }
     }
 
@@ -243,7 +243,7 @@ impl House {
     }
 
     /// Tells whether the board writes `reason` for each command that it has seen, and restores its level after a
-    /// command has ended. Older versions do neither.
+    /// command has ended. Version 0.1 does neither.
     pub fn acknowledges(&self, board: &str) -> bool {
         self.is_own(board) || self.boards.get(board).is_some_and(|board| board.listed().is_some())
     }

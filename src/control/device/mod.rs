@@ -1,4 +1,4 @@
-//! Devices without I/O: their keys and values, the controller of one board, and the view of all boards.
+//! Devices without I/O: their keys and values, the controller of one board, and the registry of all boards.
 //!
 //! | key | value | written by |
 //! |---|---|---|

@@ -23,9 +23,10 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a board may take to execute a claimed command, including programs and interlock pauses.
 pub(super) const EXECUTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the answer of an older version may still be in transit after a withdrawal.
+/// How long the result from a board of version 0.2.0 or older may still be in transit after a withdrawal.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// The state machine of a client that has sent one command.
 pub struct RemoteCommand {
     board: String,
     revision: Revision,
@@ -64,7 +65,7 @@ impl RemoteCommand {
         (RemoteCommand { board, revision, expected_state, has_tried_withdrawal }, Step::Wait(CLAIM_TIMEOUT))
     }
 
-    /// Returns the board's answer, if this report has it.
+    /// Returns the outcome of the command, if this report has it.
     pub fn answer(&self, report: &Report) -> Option<Answer> {
         let revision = self.revision.0.unsigned_abs();
         let Some(expected) = &self.expected_state else { return report.answers.get(&revision).cloned() };
@@ -91,7 +92,7 @@ impl RemoteCommand {
                 self.board,
                 CLAIM_TIMEOUT.as_secs()
             ))),
-            // Older versions act without claiming.
+            // Version 0.2.0 and older act without claiming.
             Withdrawal::Unclaimed => Step::Wait(GRACE),
             Withdrawal::TooLate => Step::Wait(EXECUTION_TIMEOUT),
             Withdrawal::Failed => self.give_up(),

@@ -1,6 +1,7 @@
 //! The JSON values that a board publishes about its devices.
 //!
-//! Missing fields default to empty or zero. Older versions neither write nor read the fields marked "New".
+//! Missing fields default to empty or zero. Fields marked "Since 0.2.0" are unknown to version 0.1. Fields marked
+//! "After 0.2.0" are unknown to version 0.2.0 too.
 
 use std::collections::BTreeMap;
 
@@ -23,42 +24,44 @@ pub struct Report {
     /// How often an input has come on since its board started.
     #[serde(skip_serializing_if = "is_zero")]
     pub presses: u64,
-    /// New: counts the reports whose presses were old when they were published. Wires do not act on such presses.
+    /// After 0.2.0: counts the reports whose presses were old when they were published. Wires do not act on such
+    /// presses.
     #[serde(skip_serializing_if = "is_zero")]
     pub late: u64,
-    /// New: how many short, long and double presses there were. They are counted only while a wire uses one of them.
+    /// After 0.2.0: how many short, long and double presses there were. They are counted only while a wire uses
+    /// one of them.
     #[serde(skip_serializing_if = "is_zero")]
     pub gestures: [u64; 3],
-    /// New: the thresholds and the schedule of an output, by `Part::source`.
+    /// After 0.2.0: the thresholds and the schedule of an output, by `Part::source`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub progress: BTreeMap<String, Progress>,
     pub changes: u64,
     /// The newest revision of `set` that the board has processed.
     #[serde(skip_serializing_if = "is_zero")]
     pub set: u64,
-    /// New: the results of commands, by their revision. Each result appears in at least one report.
+    /// After 0.2.0: the results of commands, by their revision. Each result appears in at least one report.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub answers: BTreeMap<u64, Answer>,
-    /// New: the requested level, if the hardware has a different level.
+    /// Since 0.2.0: the requested level, if the hardware has a different level.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wanted: String,
-    /// New: why the hardware does not have the requested level, unless the reason is an error.
+    /// Since 0.2.0: why the hardware does not have the requested level, unless the reason is an error.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub why: String,
-    /// New: when the hardware entered this state, if the board knows the time.
+    /// Since 0.2.0: when the hardware entered this state, if the board knows the time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub since: String,
-    /// New: what caused this state: an access token, a user, a wire, a rule or a program.
+    /// Since 0.2.0: what caused this state: an access token, a user, a wire, a rule or a program.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub by: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// New: a problem that does not affect the state, such as an ignored wire.
+    /// Since 0.2.0: a problem that does not affect the state, such as an ignored wire.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub note: String,
-    /// New: the device changes so often that its reports or its wires are delayed.
+    /// After 0.2.0: the device changes so often that its reports or its wires are delayed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub throttled: bool,
     /// When the report was made, if the board knows the time.
@@ -109,22 +112,22 @@ impl Answer {
 #[serde(default)]
 pub struct BoardList {
     pub lines: Vec<ListedLine>,
-    /// New: the board's member id, in hexadecimal.
+    /// Since 0.2.0: the board's member id, in hexadecimal.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub member: String,
-    /// New: the current hostname, if the board was named after its host and the host has been renamed since.
+    /// Since 0.2.0: the current hostname, if the board was named after its host and the host has been renamed since.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
-    /// New. `None` means that the board runs an older version, which does not list its devices.
+    /// Since 0.2.0. `None` means that the board runs version 0.1, which does not list its devices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub devices: Option<BTreeMap<String, Listed>>,
-    /// New: [`BoardList::PROTOCOL`] of the board's version.
+    /// After 0.2.0: [`BoardList::PROTOCOL`] of the board's version.
     #[serde(skip_serializing_if = "is_zero")]
     pub protocol: u64,
-    /// New: the board has the setting `location`.
+    /// After 0.2.0: the board has the setting `location`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub located: bool,
-    /// New: the sensors that the kernel had when Solder started.
+    /// After 0.2.0: the sensors that the kernel had when Solder started.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sensors: Vec<String>,
 }
@@ -156,9 +159,11 @@ pub struct ListedLine {
     /// For example `GPIO17`. A line without a name uses its `place` instead.
     pub name: String,
     /// The chip's label with the offset: `pinctrl-bcm2711:17`.
+    #[serde(rename = "place")]
     pub place: String,
     pub direction: String,
     /// The consumer name of the program that holds the line. Empty if the line is free.
+    #[serde(rename = "user")]
     pub user: String,
 }
 
@@ -170,19 +175,19 @@ pub struct Listed {
     pub unit: String,
     /// `input` or `output`.
     pub direction: String,
-    /// New: `sensor` for inputs whose state is a number instead of a level.
+    /// Since 0.2.0: `sensor` for inputs whose state is a number instead of a level.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub kind: String,
     /// It has levels between off and on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dims: bool,
-    /// New: it is an output that only pulses.
+    /// After 0.2.0: it is an output that only pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub momentary: bool,
-    /// New: it is a sensor that counts pulses.
+    /// After 0.2.0: it is a sensor that counts pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counter: bool,
-    /// New: the device's class in Home Assistant, such as `light` or `door`.
+    /// After 0.2.0: the device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
     /// In a report, an empty line means that the device does not exist. The report's `error` then explains why.

@@ -9,6 +9,7 @@ use super::{Level, Progress, report::UNKNOWN};
 /// Longer texts do not fit on a screen. They are truncated when they are read, and the key keeps the full text.
 const LABEL_CHARS_MAX: usize = 80;
 
+/// A device as users see it: its report, combined with its label, its automations and any pending command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct State {

@@ -59,11 +59,12 @@ struct Outgoing<'a> {
     delivery: Delivery,
 }
 
+/// How a command is written to the keys. This depends on the version of the receiving board.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Delivery {
     /// On a lease. The board claims and answers the command.
     Claimed,
-    /// On a lease, for a version that does not claim commands.
+    /// On a lease, for version 0.2.0, which does not claim commands.
     Leased,
     /// Without a lease, and withdrawn if the board does not respond.
     Plain,
@@ -80,6 +81,9 @@ impl Outgoing<'_> {
 }
 
 impl View {
+    /// Executes a command and waits for its result. This is the entry point for the API, the web UI and MQTT.
+    ///
+    /// A command for a device of this board goes directly to the agent, so it needs no quorum.
     pub async fn command(
         &self,
         device: &DeviceName,
@@ -210,7 +214,7 @@ impl View {
         Done { state, is_shared: true }.unless(answer)
     }
 
-    /// Returns the board's answer with the state of the device.
+    /// Returns the outcome of the command with the state of the device.
     async fn try_send(&self, outgoing: &Outgoing<'_>) -> Result<(Answer, String), Failure> {
         let (&Outgoing { device, text, delivery, .. }, revision) = (outgoing, self.write(outgoing).await?);
         let expected = if delivery == Delivery::Press { "" } else { text };

@@ -28,7 +28,7 @@ pub struct Client {
     pub is_here: bool,
 }
 
-/// A command for a device of this board, given on this board.
+/// One step of a command, as this board's agent executes it. A press has two steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     Act(Action),
@@ -46,7 +46,7 @@ pub struct Done {
 }
 
 impl Done {
-    /// Turns the answer of a board into the result for a client.
+    /// Returns `self` if the board reports success, and otherwise the error for the client.
     pub(super) fn unless(self, answer: Answer) -> Result<Done, Failure> {
         match answer {
             Answer::Done => Ok(self),

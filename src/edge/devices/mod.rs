@@ -5,6 +5,8 @@
 //!   keys, edges, local commands, time --> agent --> Controller --> drivers, files, transactions
 //!   keys of all boards, the agent ------> View ---> the CLI, the web UI, MQTT and pigpio's protocol
 //! ```
+//!
+//! [`View::command`] is the entry point for commands, whichever board the device is on.
 
 mod agent;
 mod check;

@@ -20,6 +20,7 @@ use super::{
     settings::Device,
 };
 
+/// Moves the keys in the cluster, once per start.
 #[derive(Clone)]
 pub(super) struct Mover {
     devices: Rc<BTreeMap<String, Device>>,

@@ -1,6 +1,6 @@
 //! Determines from a board's list which line each device uses, so that renamed devices can be recognized.
 //!
-//! The lists of older versions do not include devices. There, the device name is taken from the line's consumer name,
+//! The lists of version 0.1 do not include devices. There, the device name is taken from the line's consumer name,
 //! which the kernel truncates if it is too long.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! PWM and servo control for pigpio clients, which address lines by number.
 //!
-//! The cluster sees only a device's level, while clients specify a duty cycle (called "share" here) or a pulse width.
+//! The cluster sees only a device's level, while clients specify a duty cycle or a pulse width.
 //! The line's PWM channel converts between the two, using its period and its servo limits.
 
 use std::time::Duration;

@@ -114,7 +114,7 @@ impl<'a> Moves<'a> {
         let mut lists: BTreeMap<&str, (&RevRecord, BoardList)> = lists.collect();
         let member = start.member.to_string();
         let is_ours = |board: &str| match lists.get(board).map_or("", |(_, list)| &list.member) {
-            // The list was written by an older version, or is missing.
+            // The list was written by version 0.1, or is missing.
             "" => board == start.board || start.former_name == Some(board),
             other => other == member,
         };

@@ -34,6 +34,7 @@ pub enum Chips {
     Simulated(Vec<(String, String)>),
 }
 
+/// The settings of one `[devices.NAME]` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Device {
     /// `GPIO17`, or a chip's label with an offset: `pinctrl-bcm2711:17`. For a PWM channel, this is its output line if
@@ -51,6 +52,7 @@ pub struct Device {
     pub class: String,
 }
 
+/// The hardware behind a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Changes that last for less than this time are ignored.

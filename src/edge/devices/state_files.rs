@@ -33,6 +33,7 @@ const FORMAT: u32 = 1;
 const LIVE: &str = "devices.live";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
+/// The content of `devices.toml`.
 #[derive(Serialize, Deserialize)]
 struct Durable {
     format: u32,
@@ -40,6 +41,7 @@ struct Durable {
     outputs: SavedOutputs,
 }
 
+/// The content of `devices.live`.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Live {
     boot: String,
@@ -49,7 +51,7 @@ pub(super) struct Live {
     pub(super) outputs: SavedOutputs,
 }
 
-/// All methods block.
+/// Reads and writes both files. All methods block.
 #[derive(Clone)]
 pub(super) struct StateFiles {
     data_dir: PathBuf,

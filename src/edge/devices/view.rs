@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   keys below devices/  --.
-//!   this board's agent   --+--> House --> followers: the web UI, MQTT, the pigpio server
-//!   is there a leader?   --'          \-> `read`: CLI commands
+//!   this board's agent   --+--> registry --> subscribers: the web UI, MQTT, the pigpio server
+//!   is there a leader?   --'             \-> `read`: CLI commands
 //! ```
 //!
-//! While there are no followers (subscribers), the view caches nothing and runs no watch.
+//! While there are no subscribers, the view caches nothing and runs no watch.
 
 use std::{
     cell::{Cell, Ref, RefCell},
@@ -41,20 +41,20 @@ pub(super) struct Shared {
     cluster: Cluster,
     own: Option<Handle>,
     past: Past,
-    /// The cached registry. `None` before the first read, and while there are no followers.
+    /// The cached registry. `None` before the first read, and while there are no subscribers.
     house: RefCell<Option<House>>,
     followers: RefCell<Vec<Weak<Pending>>>,
-    /// Raised when a follower is added or dropped.
+    /// Raised when a subscriber is added or dropped.
     wake: Signal,
-    /// See `control`: the newest lease for commands, and when it was granted.
+    /// See `command`: the newest lease for commands, and when it was granted.
     pub(super) command_lease: Cell<Option<(LeaseId, Instant)>>,
 }
 
-/// The changes that a follower has not consumed yet.
+/// The changes that a subscriber has not consumed yet.
 #[derive(Default)]
 struct Pending {
     changed: RefCell<Changed>,
-    /// The follower has received its first batch of changes, which may be empty.
+    /// The subscriber has received its first batch of changes, which may be empty.
     has_begun: Cell<bool>,
     signal: Signal,
 }
@@ -137,7 +137,7 @@ impl View {
         Follower { view: self.clone(), pending }
     }
 
-    /// Serves followers until it is dropped.
+    /// Serves subscribers until it is dropped.
     pub async fn run(self) {
         loop {
             while !self.has_followers() {
@@ -156,7 +156,7 @@ impl View {
         !followers.is_empty()
     }
 
-    /// Keeps the cache current. Returns when the last follower is dropped, or when all keys must be read again.
+    /// Keeps the cache current. Returns when the last subscriber is dropped, or when all keys must be read again.
     async fn serve(&self) -> Result<(), Error> {
         let Shared { cluster, own, house, wake, .. } = &*self.0;
         cluster.replayed().await;

@@ -1,18 +1,18 @@
 //! Decides which topic prefix this cluster uses when several clusters share a broker.
 //!
-//! Each cluster generates a random ID, called its *mark*, and keeps it in its store. The retained message
-//! `solder/cluster` holds the mark of the cluster that owns the prefix `solder`. Any other cluster switches to a prefix
-//! with digits of its own mark, such as `solder-1a2b`. It keeps that prefix unless it finds another cluster there.
+//! Each cluster generates a random *owner ID* and keeps it in its store. The retained message `solder/cluster` holds
+//! the owner ID of the cluster that owns the prefix `solder`. Any other cluster switches to a prefix with digits of its
+//! own ID, such as `solder-1a2b`. It keeps that prefix unless it finds another cluster there.
 //!
-//! If two clusters start at the same moment, both find no mark and both publish their own. The last mark wins, because
-//! the broker delivers the messages to both clusters in the same order.
+//! If two clusters start at the same moment, both find no owner and both publish their own ID. The last ID wins,
+//! because the broker delivers the messages to both clusters in the same order.
 //!
-//! The cluster ID cannot serve as the mark. As in etcd, it depends only on the URLs and the token, so boards with
+//! The cluster ID cannot serve as the owner ID. As in etcd, it depends only on the URLs and the token, so boards with
 //! default settings have the same cluster ID.
 //!
-//! A copied SD card has the same mark. So the key `mqtt/origin/<member>` records the name and hardware of each
-//! publishing board. If both have changed, the data is a copy and gets a new mark. A renamed board, or a card in a
-//! replacement board, keeps the mark.
+//! A copied SD card has the same owner ID. So the key `mqtt/origin/<member>` records the hardware and the name of each
+//! publishing board. If both have changed, the data is a copy and gets a new owner ID. A renamed board, or a card in a
+//! replacement board, keeps the ID.
 
 use std::{
     path::Path,
@@ -25,14 +25,15 @@ use solder_node::member::{Cluster, Hardware};
 
 use super::{publication::Message, session::Session, topics::Topics};
 
-/// Holds the mark and the prefix, separated by a space.
+/// Holds the owner ID and the prefix, separated by a space.
 const KEY: &str = "mqtt/cluster";
 
+/// Followed by a member ID. Holds the hardware ID and the name of that board, separated by a space.
 const ORIGIN: &str = "mqtt/origin/";
 
 const PREFIX: &str = "solder";
 
-/// How long another cluster may take from finding no mark to writing its own.
+/// How long another cluster may take from finding no owner to publishing its own ID.
 const SETTLE: Duration = Duration::from_secs(1);
 
 /// Identifies this machine, and the data directory on it.
@@ -42,7 +43,7 @@ pub(super) fn hardware_id(data_dir: &Path) -> String {
     format!("{:08x}", crc32fast::hash(&origin))
 }
 
-/// A cluster's mark, and the topic prefix that the cluster uses.
+/// A cluster's owner ID, and the topic prefix that the cluster uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) mark: String,
@@ -50,11 +51,12 @@ pub(super) struct Claim {
 }
 
 impl Claim {
+    /// Generates a random owner ID, with the default prefix.
     pub(super) fn new() -> Claim {
         Claim { mark: format!("{:016x}", fastrand::u64(..)), prefix: PREFIX.to_owned() }
     }
 
-    /// Reads the claim from the store. The first time, this needs a quorum.
+    /// Reads the claim from the store. Creates one if there is none or if the data is a copy, which needs a quorum.
     pub(super) async fn of_cluster(cluster: &Cluster, hardware: &str) -> Result<Claim, Error> {
         let origin_key = Bytes::from(&*format!("{ORIGIN}{}", cluster.id()));
         let origin = format!("{hardware} {}", cluster.name());
@@ -83,6 +85,7 @@ impl Claim {
         }
     }
 
+    /// Writes the claim to the store.
     pub(super) async fn keep(&self, cluster: &Cluster) -> Result<(), Error> {
         cluster.txn(TxnRequest { success: vec![self.put()], ..TxnRequest::default() }).await.map(drop)
     }
@@ -104,25 +107,26 @@ impl Claim {
         (is_mark && is_prefix).then_some(claim)
     }
 
+    /// The prefixes that this cluster may use, in the order in which it tries them.
     fn prefixes(&self) -> impl Iterator<Item = String> {
         let digits =
             [4, 8, 16].map(|digits| format!("{PREFIX}-{}", self.mark.get(..digits).unwrap_or(&self.mark)));
         [PREFIX.to_owned()].into_iter().chain(digits)
     }
 
-    /// The next prefix to try, after another cluster was found at this one.
+    /// Returns the claim with the next prefix to try, after another cluster was found at this one.
     pub(super) fn next(&self) -> Claim {
         let prefix = self.prefixes().skip_while(|prefix| *prefix != self.prefix).nth(1);
         Claim { mark: self.mark.clone(), prefix: prefix.unwrap_or(PREFIX.to_owned()) }
     }
 
-    /// Tells whether this is the mark of another cluster.
+    /// Tells whether this is the owner ID of another cluster.
     pub(super) fn is_foreign(&self, mark: &[u8]) -> bool {
         !mark.is_empty() && mark != self.mark.as_bytes()
     }
 
-    /// Publishes the mark if the broker has none. Returns false if the topics belong to another cluster. The session
-    /// stays subscribed, so it receives later changes of the mark.
+    /// Publishes the owner ID if the prefix has no owner yet. Returns false if it belongs to another cluster. The
+    /// session stays subscribed, so it receives later changes of the owner.
     pub(super) async fn establish(&self, session: &mut Session, topics: &Topics) -> Result<bool, String> {
         let topic = topics.cluster();
         let mut mark = Vec::new();

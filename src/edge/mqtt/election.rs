@@ -26,6 +26,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 const VACANCY_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// The publisher's reply to a query.
 #[derive(Deserialize, Serialize)]
 struct Reply {
     board: String,
@@ -33,10 +34,11 @@ struct Reply {
     quorum: bool,
 }
 
+/// Why a board stops standing by.
 #[derive(PartialEq, Eq)]
 pub(super) enum Verdict {
     TakeOver,
-    /// The publisher uses this cluster's mark, but is not another member. One of the two boards has a copy of the
+    /// The publisher uses this cluster's owner ID, but is not another member. One of the two boards has a copy of the
     /// other's data.
     Copy(String),
 }

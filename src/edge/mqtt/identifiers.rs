@@ -28,7 +28,7 @@ pub(super) struct Identifiers {
     /// For each entity, the part of its identifier that follows the board's identifier, and its platform.
     entities: BTreeMap<Entity, (String, String)>,
     /// The full identifiers that are in use, with their platforms. Home Assistant distinguishes entities by platform
-    /// too, so older versions may have used one identifier twice.
+    /// too, so version 0.1 may have used one identifier twice.
     taken: BTreeSet<(String, String)>,
 }
 
@@ -123,6 +123,7 @@ fn plain(name: &str) -> String {
     name.chars().map(|char| if is_plain(char) { char } else { '_' }).collect()
 }
 
+/// Returns `wanted`, or `wanted` with a hash of `name` if it is taken.
 fn free(wanted: &str, name: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let mut id = wanted.to_owned();
     let mut hashed = String::new();
@@ -184,7 +185,7 @@ mod tests {
         assert_eq!(assign(&mut other, &["b/a.b"]), ["b-a_b"]);
     }
 
-    /// Older versions could use one identifier on two platforms, and Home Assistant shows both entities.
+    /// Version 0.1 could use one identifier on two platforms, and Home Assistant shows both entities.
     #[test]
     fn one_identifier_of_two_platforms_stays() {
         let mut ids = Identifiers::default();

@@ -1,16 +1,16 @@
 //! Publishes the devices of all boards over MQTT with Home Assistant discovery, and executes commands from the broker.
 //!
 //! ```text
-//!   devices::View --House--> Publication --messages that differ--> Session --> broker
-//!                                 ^---------retained messages-----    |
-//!   devices::View <-------- Commands <-----------commands-------------'
+//!   devices::View --DeviceRegistry--> Reconciler --messages that differ--> Session --> broker
+//!                                         ^---------retained messages-----    |
+//!   devices::View <-------- CommandTasks <---------------commands-------------'
 //! ```
 //!
 //! Retained messages outlive boards, devices and the publishing board. So each session first reads the retained
-//! messages and corrects them (see `publication`). If several boards use the same broker, `election` chooses one
+//! messages and corrects them (see `reconciler`). If several boards use the same broker, `election` chooses one
 //! publisher.
 //!
-//! `topics` has the table of topics. `claim` explains what happens if other clusters use the same broker.
+//! `topics` has the table of topics. `prefix_claim` explains what happens if other clusters use the same broker.
 
 mod claim;
 mod classes;
@@ -65,8 +65,8 @@ pub enum Tls {
 }
 
 impl Broker {
-    /// Returns the credentials to try: first as written in the URL, then percent-decoded if that differs. Older
-    /// versions did not decode them.
+    /// Returns the credentials to try: first as written in the URL, then percent-decoded if that differs. Version
+    /// 0.1 did not decode them.
     fn logins(&self) -> Vec<(String, String)> {
         let Some(written) = &self.user else { return Vec::new() };
         let decode = |text: &str| String::from_utf8(decode_path(text).ok()?).ok();

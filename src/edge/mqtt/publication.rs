@@ -1,13 +1,13 @@
 //! Compares the broker's retained messages with the state of the devices, and computes the messages to send.
 //!
 //! ```text
-//!   retained messages --learn--> Publication --> the messages that differ
-//!   House -----update, correct------^
+//!   retained messages --record_retained--> Reconciler --> the messages that differ
+//!   DeviceRegistry -----update, reconcile------^
 //! ```
 //!
 //! Only a digest of each retained payload is stored, so memory use depends only on the number of topics.
 //!
-//! This module uses no sockets or clocks. `claim` decides which cluster owns the topic prefix.
+//! This module uses no sockets or clocks. `prefix_claim` decides which cluster owns the topic prefix.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,6 +51,7 @@ pub(super) struct Publication {
     retained: BTreeMap<String, u64>,
     /// The retained discovery configs, by topic.
     configs: BTreeMap<String, Announced>,
+    /// The published devices, by board and device name.
     boards: BTreeMap<String, BTreeMap<String, Shape>>,
     /// The removed components that Home Assistant must delete, with their platforms, by board.
     gone: BTreeMap<String, BTreeMap<String, String>>,
@@ -109,7 +110,7 @@ impl Publication {
         let devices = known.chain(listed).chain(house.devices().map(|(name, _)| name)).collect();
         let boards =
             house.boards().map(|(board, _)| board.to_owned()).chain(self.boards.keys().cloned()).collect();
-        // Clearing the shapes makes `update` compare every config with the retained config.
+        // Clearing the entity specs makes `update` compare every config with the retained config.
         self.boards.clear();
         let mut messages = self.update(house, &Changed { devices, boards });
         if is_certain {
@@ -166,6 +167,7 @@ impl Publication {
         self.ids.assign(&devices.flatten().collect::<Vec<_>>());
     }
 
+    /// Queues a message, unless the broker already retains this payload.
     fn put(&mut self, topic: String, text: &str) {
         let new = (!text.is_empty()).then(|| digest(text.as_bytes()));
         let known = match new {
@@ -246,7 +248,7 @@ impl Publication {
         self.configs.insert(topic.to_owned(), Announced { board: board.to_owned(), components: platforms });
     }
 
-    /// Removes the components in `gone` from Home Assistant.
+    /// Publishes a board's config. If components were removed, a config with their stubs goes first (see `discovery`).
     fn put_configs(&mut self, board: &str, components: &Map<String, Value>, gone: &BTreeMap<String, String>) {
         let (topic, area) =
             (discovery::topic(&self.ids, board), self.boards.get(board).and_then(discovery::area));
@@ -285,7 +287,7 @@ impl Publication {
         let silent = silent(house);
         let parse = |topic: &String| Some((topic.clone(), self.ids.topics.read(topic)?));
         let kept: Vec<(String, Topic)> = self.retained.keys().filter_map(parse).collect();
-        // Older versions do not publish the availability of a device, and all their clusters share one prefix. So a
+        // Version 0.1 does not publish the availability of a device, and all its clusters share one prefix. So a
         // board without such a topic may belong to another cluster.
         let ours: BTreeSet<&String> = kept
             .iter()
@@ -345,7 +347,7 @@ fn listed(list: Option<&BoardList>) -> &BTreeMap<String, Listed> {
     list.and_then(|list| list.devices.as_ref()).unwrap_or(&NONE)
 }
 
-/// Returns the offline boards that run an older version. Those boards do not list their devices, so a server that has
+/// Returns the offline boards that run version 0.1. Those boards do not list their devices, so a server that has
 /// not seen their reports may know only some devices.
 fn silent(house: &House) -> BTreeSet<&str> {
     let is_silent = |board: &str, list: Option<&BoardList>| {
@@ -629,7 +631,7 @@ mod tests {
         assert_eq!(broker.retained.keys().find(old), None);
     }
 
-    /// Clusters of older versions share one prefix, and their boards do not list their devices.
+    /// Clusters of version 0.1 share one prefix, and their boards do not list their devices.
     #[test]
     fn what_released_builds_have_published() {
         let mut broker = Broker::default();

@@ -44,7 +44,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(super) struct Publisher {
     view: View,
     broker: Broker,
-    /// See `claim::hardware_id`.
+    /// See `prefix_claim::hardware_id`.
     hardware: String,
     /// The index in `Broker::logins` of the credentials that the broker has accepted.
     login: usize,
@@ -151,6 +151,7 @@ impl Publisher {
         Err(LOGIN_REFUSED.to_owned())
     }
 
+    /// Reads all retained messages. Commands that arrive meanwhile are handled afterwards.
     async fn read(&mut self, session: &mut Session, claim: &Claim) -> Result<(), String> {
         let topics = self.publication.topics().clone();
         let filters: Vec<String> = topics.retained().into_iter().chain([CONFIGS.to_owned()]).collect();

@@ -46,7 +46,9 @@ const READ: Duration = Duration::from_secs(30);
 pub(super) struct Session {
     stream: Wire,
     connection: Connection<Client>,
+    /// When to send the next ping.
     ping: Option<Instant>,
+    /// When the response to a ping is overdue.
     pong: Option<Instant>,
     is_accepted: bool,
     /// When each unanswered ping was sent.
@@ -293,6 +295,7 @@ impl Session {
         }
     }
 
+    /// Passes received bytes to the protocol library, and answers queries for the responder.
     async fn parse(&mut self, bytes: &[u8]) -> Result<(), String> {
         let mut cursor = Cursor::new(bytes);
         while (cursor.position() as usize) < bytes.len() {
@@ -318,6 +321,7 @@ impl Session {
         written.map_err(|error| wire::told(&error))
     }
 
+    /// Executes the events that the protocol library has returned.
     async fn follow(&mut self, events: Vec<Event>) -> Result<(), String> {
         for event in events {
             match event {

@@ -9,7 +9,7 @@
 //! | `solder/kitchen/lamp/set` | never | a command. A retained command would switch the lamp at each start |
 //! | `solder/kitchen/availability` | yes | `online`, or `offline` if the board is offline |
 //! | `solder/bridge` | yes | `online`, or `offline` as the last will of the publishing board |
-//! | `solder/cluster` | yes | the mark of the cluster that owns these topics, see `claim` |
+//! | `solder/cluster` | yes | the owner ID of the cluster that owns these topics, see `prefix_claim` |
 //! | `solder/publisher-query`, `solder/publisher-reply` | never | see `election` |
 //!
 //! Each name is exactly one topic level, and different names never map to the same level. A character that is not
@@ -26,6 +26,7 @@ pub(super) struct Topics {
     prefix: String,
 }
 
+/// One of a device's topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
     State,

@@ -38,6 +38,7 @@ pub enum WallClock {
     Trusted(i64, Calendar),
 }
 
+/// The state of a device, as an automation reads it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Reading {
     Unknown,
@@ -68,7 +69,7 @@ pub(super) struct Inputs {
 #[derive(Clone, Debug)]
 pub(super) struct Runner {
     pub(super) automation: Automation,
-    /// What the rule demands before `while` and the minimum times. This is a threshold's hysteresis.
+    /// The result of the rule alone, before `while` and the minimum times apply. A threshold keeps its hysteresis here.
     demand: bool,
     /// The Unix time of a schedule's next change.
     until_s: Option<i64>,
@@ -185,6 +186,7 @@ impl Runner {
         (self.value.replace(wanted) != Some(wanted)).then_some((wanted, origin))
     }
 
+    /// Compares a reading with the threshold, and returns whether the output should be on.
     fn compare(
         &mut self,
         threshold: &Threshold,
@@ -198,7 +200,7 @@ impl Runner {
         Ok(self.demand)
     }
 
-    /// Returns `None` until the clock has been checked.
+    /// Returns whether a window is open, or `None` until the clock has been checked.
     fn plan(
         &mut self,
         windows: &[Window],

@@ -43,6 +43,7 @@ impl Spec {
     }
 }
 
+/// What the controller does with a device.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Role {
     Input(Bias),
@@ -76,11 +77,12 @@ pub(super) enum Urgency {
     Immediate,
 }
 
+/// The runtime state of one device.
 pub(super) struct Device {
     pub(super) name: DeviceName,
     pub(super) spec: Spec,
     pub(super) status: Status,
-    pub(super) input: Input,
+    pub(super) input: InputState,
     /// Between attempts to open the line of an input.
     pub(super) backoff: Backoff,
     pub(super) output: Option<Output>,
@@ -118,8 +120,9 @@ pub(super) struct Status {
     pub(super) throttled_at: Option<Duration>,
 }
 
+/// The state that only inputs and counters use.
 #[derive(Default)]
-pub(super) struct Input {
+pub(super) struct InputState {
     pub(super) open_at: Option<Duration>,
     pub(super) gestures: Gestures,
     /// The time of the oldest edge that the cluster does not have.
@@ -138,7 +141,7 @@ pub(super) struct Mailbox {
     /// The last revision of `set` or `press` that has a result.
     pub(super) answered: Revision,
     pub(super) claim: Option<Claim>,
-    /// Answers that the cluster does not have yet.
+    /// Outcomes that the cluster does not have yet.
     pub(super) answers: BTreeMap<u64, Answer>,
 }
 
@@ -189,7 +192,7 @@ impl Device {
             name,
             spec,
             status: Status::default(),
-            input: Input { open_at, ..Input::default() },
+            input: InputState { open_at, ..InputState::default() },
             backoff: LINE_RETRY,
             output,
             sensor,

@@ -76,6 +76,7 @@ impl Driver {
         Some(level)
     }
 
+    /// Records that the line has disappeared, so the level must be set again.
     pub(super) fn lose(&mut self, now: Duration) {
         self.is_certain = false;
         if let Some(level) = self.confirmed.take() {

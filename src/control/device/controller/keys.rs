@@ -35,6 +35,7 @@ struct Feed {
     needs_gestures: bool,
 }
 
+/// The keys of one device.
 #[derive(Default)]
 pub(super) struct DeviceKeys {
     pub(super) rows: BTreeMap<Part, RevRecord>,

@@ -67,7 +67,7 @@ impl Controller {
         None
     }
 
-    /// Starts or claims the new command in `set`. Returns its answer, if that is known already.
+    /// Starts or claims the new command in `set`. Returns its outcome, if that is known already.
     fn accept(&mut self, now: Duration, name: &str, is_late: bool, twins: &[Revision]) -> Option<Answer> {
         let keys = self.keys.of(name);
         let (text, revision, is_leased) = (keys.text(Part::Set)?, keys.revision(Part::Set), keys.is_leased());

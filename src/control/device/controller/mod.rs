@@ -13,7 +13,7 @@
 //!
 //! | module | decides |
 //! |---|---|
-//! | `source` | what a wire wants |
+//! | `wire` | what a wire wants |
 //! | `automation` | what a threshold or a schedule wants, and when an override ends |
 //! | `input` | long and double presses, and counters |
 //! | `output`, `driver` | the level of one output, and when to retry |
@@ -86,7 +86,7 @@ pub struct Config {
     pub bugs: Bugs,
 }
 
-/// Work for the caller. The method that takes the result is named in each case.
+/// Work for the caller. Each variant names the method of [`Controller`] that takes its result.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Set an output, after opening its line if necessary: `driven`.
@@ -111,6 +111,7 @@ pub enum Effect {
     Reply { id: u64, answer: Answer, state: String, is_shared: bool },
 }
 
+/// The state machine of all devices of one board. Its times count from its creation.
 pub struct Controller {
     config: Config,
     devices: BTreeMap<String, Device>,
@@ -142,6 +143,7 @@ struct Link {
     unsynced_since: Option<Duration>,
 }
 
+/// The progress of reading the keys from the cluster. See [`Effect::Sync`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum SyncState {
     #[default]

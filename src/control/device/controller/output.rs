@@ -94,6 +94,7 @@ pub(super) enum Waiter {
     Remote(Revision),
 }
 
+/// The level that the output should keep. See the module comment for how an attempt becomes the intent.
 #[derive(Clone, Debug)]
 pub(super) struct Intent {
     /// A level, or a timed level. Pulses and hold wires are timed levels.
@@ -109,6 +110,7 @@ impl Intent {
     }
 }
 
+/// A command that the hardware has not confirmed yet.
 #[derive(Clone, Debug)]
 struct Attempt {
     action: Action,

@@ -30,6 +30,7 @@ const UNSHARED_TIMEOUT: Duration = Duration::from_secs(2);
 const SAVE_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(5);
 
+/// The state of one output or counter that survives a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Saved {
@@ -40,7 +41,7 @@ pub struct Saved {
     pub timed: bool,
     /// The last revision of `set` that has a result.
     pub seen: i64,
-    /// Increases with each change. Files written by older versions do not have this field.
+    /// Increases with each change. Files written by version 0.2.0 do not have this field.
     pub version: u64,
     /// The revision of `set` that this write has claimed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,6 +68,7 @@ impl Saved {
 
 type Versions = BTreeMap<String, u64>;
 
+/// Decides when the state files are written.
 #[derive(Default)]
 pub(super) struct Persistence {
     start_number: u64,

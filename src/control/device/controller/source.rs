@@ -17,12 +17,14 @@ pub(super) struct Observation {
     pub(super) series: (i64, u64),
 }
 
+/// What a wire asks its output to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Level(bool, Origin),
     Toggle,
 }
 
+/// Why a wire or an automation has changed its level. This decides which safety rules apply to the change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     /// The input has just changed.
@@ -113,6 +115,7 @@ impl Source {
         self.want(false, false, Origin::CatchUp)
     }
 
+    /// Applies `if_unknown`, because the state of the input is unknown.
     fn fall_back(&mut self, now: Duration) -> Option<Change> {
         match (self.wire.if_unknown, self.wire.trigger) {
             (Some(IfUnknown::On), _) => self.update(now, true, false, Origin::Fallback),
@@ -142,6 +145,7 @@ impl Source {
         }
     }
 
+    /// Records the level that the wire wants, and returns a request if the output must act on it.
     fn want(&mut self, value: bool, is_new_press: bool, origin: Origin) -> Option<Change> {
         let before = self.value.replace(value);
         let differs = before != Some(value);

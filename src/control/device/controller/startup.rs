@@ -23,7 +23,7 @@ impl Controller {
             let (keys, (stored, is_known)) = (self.keys.of(&name), self.stored_state(&name));
             let (set, is_new) = (keys.revision(Part::Set).0, keys.has_new_command());
             let mut local = local.remove(&name);
-            // A file written by an older version counts as newer than the store, unless a later command has arrived.
+            // A file written by version 0.2.0 counts as newer than the store, unless a later command has arrived.
             if let Some(local) =
                 local.as_mut().filter(|file| file.version == 0 && (file.seen >= set || !is_new))
             {
@@ -38,7 +38,7 @@ impl Controller {
                 Some(Action::Level(level)) if self.restores(&name) => {
                     saved = Saved { millionths: level.as_millionths(), timed: false, seen: set, ..saved };
                 }
-                // An older version may have executed it.
+                // Version 0.2.0 or older may have executed it.
                 _ if !is_known => saved.seen = set,
                 _ => {}
             }
@@ -59,7 +59,7 @@ impl Controller {
     /// The state of an output according to its keys, and whether that comes from the key `saved`.
     fn stored_state(&self, name: &str) -> (Saved, bool) {
         let (keys, list) = (self.keys.of(name), self.keys.list.as_deref().and_then(BoardList::parse));
-        // An older version does not update `saved`.
+        // Version 0.2.0 and older do not update `saved`.
         if let Some(saved) = keys.saved.clone().filter(|_| list.is_none_or(|list| list.claims_commands())) {
             return (Saved { claimed: None, ..saved }, true);
         }

@@ -226,7 +226,7 @@ impl Controller {
         for (name, device) in &mut self.devices {
             let Some(output) = &mut device.output else { continue };
             let results = std::mem::take(&mut output.results);
-            // Older versions consider a command done if a report with its revision shows its level.
+            // Version 0.2.0 and older consider a command done if a report with its revision shows its level.
             if let Some(Waiter::Remote(revision)) = output.pulse_waiters.first()
                 && *revision > device.mailbox.answered
             {
@@ -274,7 +274,7 @@ impl Controller {
         }
     }
 
-    /// Returns the answer, and whether the cluster has the command. `None`: it would not survive a power cut yet.
+    /// Returns the outcome, and whether the cluster has the command. `None`: it would not survive a power cut yet.
     fn durability(&mut self, timer: &mut Timer, unsaved: &Unsaved) -> Option<(Answer, bool)> {
         if self.keys.of(&unsaved.name).saved_version() >= unsaved.version && self.link.has_synced {
             return Some((Answer::Done, true));

@@ -18,7 +18,8 @@ use super::{SYS, sensor::is_thermometer_id};
 /// A quantity's name and unit, and then its channel type and factor in IIO and in hwmon.
 type Quantity = (&'static str, &'static str, [(&'static str, f64); 2]);
 
-/// From the kernel's `sysfs-bus-iio` and `sysfs-class-hwmon`.
+/// From the kernel's `sysfs-bus-iio` and `sysfs-class-hwmon`. A new quantity needs a row here, and one in
+/// `mqtt::classes` if Home Assistant has a class for it.
 const QUANTITIES: [Quantity; 10] = [
     ("temperature", "°C", [("temp", 1e-3), ("temp", 1e-3)]),
     ("humidity", "%", [("humidityrelative", 1e-3), ("humidity", 1e-3)]),
@@ -33,6 +34,7 @@ const QUANTITIES: [Quantity; 10] = [
 ];
 const NONE: (&str, f64) = ("", 0.0);
 
+/// The directory and the file prefix of IIO and of hwmon, in the order that `QUANTITIES` uses.
 const SUBSYSTEMS: [(&str, &str); 2] = [("bus/iio/devices", "in_"), ("class/hwmon", "")];
 
 /// How the names of thermal zones and hwmon chips that measure the processor begin.

@@ -31,6 +31,7 @@ impl Chip {
         self.lines.iter().any(|(other, _)| *other == number)
     }
 
+    /// Returns the offsets of the lines with this name.
     fn named(&self, name: &str) -> Vec<u32> {
         let named = self.lines.iter().filter(|(_, other)| other == name);
         let named: Vec<u32> = named.map(|(number, _)| *number).collect();
@@ -61,7 +62,7 @@ pub(super) fn name(chips: &[Chip], (chip, number): Place) -> String {
 /// Resolves a line name. Also returns a warning if the name is ambiguous. The error is a message for the user.
 pub(super) fn find(chips: &[Chip], line: &str) -> Result<(Place, Option<String>), String> {
     let all = all(chips, line)?;
-    // Older versions used the first match, so an ambiguous name is only a warning and existing configs keep working.
+    // Version 0.1 used the first match, so an ambiguous name is only a warning and existing configs keep working.
     let warning = (all.len() > 1).then(|| {
         let places: Vec<String> = all.iter().map(|one| place(chips, *one)).collect();
         let (count, choices) = (places.len(), places.join(" or "));

@@ -1,8 +1,8 @@
 //! Records the history of this board's devices: a week of sensor values, and the latest changes of all other devices.
 //!
 //! ```text
-//!   the agent's reports --> Series, in memory --once an hour--> files, one per day
-//!                                   \--------- `of` ------------/--> the web UI of any board
+//!   the agent's reports --> buffer in memory --once an hour--> files, one per day
+//!                                   \--------- queries ---------/--> the web UI of any board
 //! ```
 //!
 //! The history is not worth wearing out an SD card. Its files are not synced, so a power cut may lose the last hour.
@@ -27,7 +27,7 @@ use self::series::{Point, Series, What};
 use super::{agent::unix_time_of_zero, handle::Handle};
 use solder_base::signal::within;
 
-/// In the data directory.
+/// The name of the history directory inside the data directory.
 const FOLDER: &str = "past";
 
 /// The history has one entry per sensor for each interval of this length.

@@ -105,7 +105,7 @@ impl Series {
         self.waiting.drain(..).map(|point| Point { at_s: zero_s + point.at_s, ..point }).collect()
     }
 
-    /// Adds the points that are not written yet.
+    /// Adds the entries that are not written yet.
     pub(super) fn tell(&self, device: &str, zero_s: i64, told: &mut Told) {
         let own = self.waiting.iter().filter(|point| point.device == device);
         own.for_each(|point| told.add(zero_s + point.at_s, point.what.clone()));
