@@ -1,61 +1,52 @@
-//! A list of values with small, stable numbers. The number of a removed value is used again.
+//! Adapts `slab::Slab` to the memory budget of an idle watcher: 32-bit keys, slow growth, and no memory while empty.
 
 use std::ops::{Index, IndexMut};
 
-pub(super) struct Slab<T> {
-    places: Vec<Option<T>>,
-    free: Vec<u32>,
-}
+/// Values with small, stable keys. The most recently freed key is reused first, and iteration is in key order.
+pub(super) struct Slab<T>(slab::Slab<T>);
 
 impl<T> Default for Slab<T> {
     fn default() -> Slab<T> {
-        Slab { places: Vec::new(), free: Vec::new() }
+        Slab(slab::Slab::new())
     }
 }
 
 impl<T> Slab<T> {
-    pub(super) fn insert(&mut self, thing: T) -> u32 {
-        if let Some(number) = self.free.pop() {
-            self.places[number as usize] = Some(thing);
-            return number;
-        }
-        if self.places.len() == self.places.capacity() {
+    pub(super) fn insert(&mut self, value: T) -> u32 {
+        if self.0.len() == self.0.capacity() {
             // It grows by a quarter instead of doubling, because unused capacity still takes memory.
-            self.places.reserve_exact(self.places.len() / 4 + 4);
+            self.0.reserve_exact(self.0.len() / 4 + 4);
         }
-        self.places.push(Some(thing));
-        u32::try_from(self.places.len() - 1).expect("memory ends before four billion")
+        u32::try_from(self.0.insert(value)).expect("memory ends before four billion")
     }
 
-    pub(super) fn remove(&mut self, number: u32) -> T {
-        let thing = self.places[number as usize].take();
-        self.free.push(number);
-        if self.free.len() == self.places.len() {
+    pub(super) fn remove(&mut self, key: u32) -> T {
+        let value = self.0.remove(key as usize);
+        if self.0.is_empty() {
             *self = Slab::default();
         }
-        thing.unwrap_or_else(|| panic!("nothing has number {number}"))
+        value
     }
 
     pub(super) fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.0.len()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
-        let numbered = (0..).zip(&self.places);
-        numbered.filter_map(|(number, place)| Some((number, place.as_ref()?)))
+        self.0.iter().map(|(key, value)| (key as u32, value))
     }
 }
 
 impl<T> Index<u32> for Slab<T> {
     type Output = T;
 
-    fn index(&self, number: u32) -> &T {
-        self.places[number as usize].as_ref().unwrap_or_else(|| panic!("nothing has number {number}"))
+    fn index(&self, key: u32) -> &T {
+        &self.0[key as usize]
     }
 }
 
 impl<T> IndexMut<u32> for Slab<T> {
-    fn index_mut(&mut self, number: u32) -> &mut T {
-        self.places[number as usize].as_mut().unwrap_or_else(|| panic!("nothing has number {number}"))
+    fn index_mut(&mut self, key: u32) -> &mut T {
+        &mut self.0[key as usize]
     }
 }
