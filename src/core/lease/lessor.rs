@@ -20,8 +20,9 @@ pub struct Lessor {
     expiring: Queue,
     /// When each long lease is due for its next checkpoint.
     recording: Queue,
-    /// The start of the current `PACE`, and the revocations proposed since then.
-    pace: (Duration, usize),
+    /// The rate limit for revocations: when its current interval began, and how many were proposed since then.
+    interval_start: Duration,
+    interval_revokes: usize,
 }
 
 #[derive(Default)]
@@ -183,12 +184,12 @@ impl Lessor {
     }
 
     fn due_revokes(&mut self, term: Term, now: Duration) -> Vec<Command> {
-        if now >= self.pace.0 + PACE {
-            self.pace = (now, 0);
+        if now >= self.interval_start + PACE {
+            (self.interval_start, self.interval_revokes) = (now, 0);
         }
-        let room = self.options.revokes_per_pace_max - self.pace.1;
+        let room = self.options.revokes_per_pace_max - self.interval_revokes;
         let ended: Vec<LeaseId> = self.expiring.until(now).take(room).collect();
-        self.pace.1 += ended.len();
+        self.interval_revokes += ended.len();
         for &id in &ended {
             let lease = self.leases.get_mut(&id).expect("a lease that is there");
             self.expiring.shift(id, lease.expires.take(), None);
@@ -248,9 +249,8 @@ impl Lessor {
 
     /// When `due` must be called next.
     pub fn deadline(&self) -> Option<Duration> {
-        let (pace, proposed) = self.pace;
-        let next_ration =
-            if proposed >= self.options.revokes_per_pace_max { pace + PACE } else { Duration::ZERO };
+        let is_throttled = self.interval_revokes >= self.options.revokes_per_pace_max;
+        let next_ration = if is_throttled { self.interval_start + PACE } else { Duration::ZERO };
         let revoke = self.expiring.first().map(|(moment, _)| moment.max(next_ration));
         let record = self.recording.first().map(|(moment, _)| moment);
         revoke.into_iter().chain(record).min()

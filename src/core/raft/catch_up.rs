@@ -74,9 +74,7 @@ impl Node {
     /// when the peer acknowledges `from` or is removed, or the leader changes. This costs at most `tail_bytes_max`
     /// extra.
     pub fn keep_tail_for(&mut self, peer: NodeId, from: Index) {
-        if let State::Leader(leader) = &mut self.state
-            && let Some(peer) = leader.peers.get_mut(&peer)
-        {
+        if let Some(peer) = self.state.peer_mut(peer) {
             peer.pinned = Some(from);
         }
     }
@@ -84,9 +82,7 @@ impl Node {
     /// Leader: the transfer to this peer has ended, successfully or not. If the peer still needs one, `Ready::catch_up` names it
     /// again.
     pub fn catch_up_ended(&mut self, peer: NodeId) {
-        if let State::Leader(leader) = &mut self.state
-            && let Some(peer) = leader.peers.get_mut(&peer)
-        {
+        if let Some(peer) = self.state.peer_mut(peer) {
             peer.leave_catch_up(&self.log);
         }
     }

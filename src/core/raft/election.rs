@@ -21,7 +21,7 @@
 
 use std::collections::BTreeMap;
 
-use solder_base::types::{Bug, EntryId, HardState, NodeId, Term};
+use solder_base::types::{Bug, EntryId, HardState, NodeId, Payload, Term};
 
 use super::{Envelope, Message, Node, leader::Leader, node::State, quorum};
 
@@ -242,7 +242,8 @@ impl Node {
         let next = self.log.last().index.next();
         self.state = State::Leader(Box::new(Leader::new(next)));
         self.follow_membership();
-        self.append_first();
+        // The empty first entry of the term commits the entries of earlier terms (thesis 6.4).
+        self.append(Payload::Empty);
     }
 
     /// Becomes a follower in this or a later term, of `leader` if that is known.

@@ -48,11 +48,6 @@ impl Leader {
 }
 
 impl Node {
-    /// Appends the empty first entry of the term, which commits the entries of earlier terms (thesis 6.4).
-    pub(super) fn append_first(&mut self) {
-        self.append(Payload::Empty);
-    }
-
     /// Appends a proposal, unless a leadership transfer, a full disk or a memory limit prevents it.
     pub(super) fn append_proposal(&mut self, payload: Payload) -> Result<(), Refusal> {
         let State::Leader(leader) = &self.state else { return Err(Refusal::NotLeader) };
@@ -83,7 +78,7 @@ impl Node {
             && fits(self.log.held_bytes(), self.held_bytes_max())
     }
 
-    fn append(&mut self, payload: Payload) {
+    pub(super) fn append(&mut self, payload: Payload) {
         let id = EntryId { term: self.hard_state.term, index: self.log.last().index.next() };
         let entry = Entry { id, payload };
         self.members.appended(&entry);
@@ -171,9 +166,7 @@ impl Node {
 
     /// Leader: a learner that has just connected gets a heartbeat at the next tick, so that it learns of the leader at once.
     pub(super) fn ask_soon(&mut self, id: NodeId) {
-        if let State::Leader(leader) = &mut self.state
-            && let Some(peer) = leader.peers.get_mut(&id)
-        {
+        if let Some(peer) = self.state.peer_mut(id) {
             peer.unasked_ticks = u32::MAX;
         }
     }
@@ -198,9 +191,9 @@ impl Node {
         messages.into_iter().for_each(|(to, message)| self.say(to, message));
     }
 
+    /// Records that a peer has responded, and returns its progress.
     fn peer(&mut self, id: NodeId) -> Option<&mut Progress> {
-        let State::Leader(leader) = &mut self.state else { return None };
-        let peer = leader.peers.get_mut(&id)?;
+        let peer = self.state.peer_mut(id)?;
         peer.heard();
         Some(peer)
     }
@@ -222,9 +215,7 @@ impl Node {
         if prev == NO_ROOM && !catching_up {
             return self.hears_of_room(from, false);
         }
-        let State::Leader(leader) = &mut self.state else { return };
-        let Some(peer) = leader.peers.get_mut(&from) else { return };
-        peer.heard();
+        let Some(peer) = self.peer(from) else { return };
         peer.is_old |= prev == INDEX_MAX;
         if !catching_up {
             let lost = peer.rejected(prev, hint, &self.log);

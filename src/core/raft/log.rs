@@ -172,11 +172,8 @@ impl Log {
         let base_sum = self.sum_at(base);
         let fits =
             |slot: &&Slot| slot.entry.id.index == base.next() || slot.sum_bytes - base_sum <= bytes_max;
-        (from.0..=last.0)
-            .map_while(|index| self.slot(Index(index)))
-            .take_while(fits)
-            .map(|slot| slot.entry.clone())
-            .collect()
+        let slots = (from.0..=last.0).map_while(|index| self.slot(Index(index)));
+        slots.take_while(fits).map(|slot| slot.entry.clone()).collect()
     }
 
     pub(super) fn append(&mut self, entry: Entry) {

@@ -16,7 +16,7 @@ use super::{
     Message, Node, Refusal,
     node::State,
     progress::{Progress, Stage},
-    queue::{pop_back_if, pop_front_if},
+    queue::pop_front_if,
 };
 
 /// The committed membership, and the membership after each uncommitted change.
@@ -61,7 +61,7 @@ impl Members {
     }
 
     pub(super) fn truncated_from(&mut self, from: Index) {
-        while pop_back_if(&mut self.changes, |(index, _)| *index >= from).is_some() {}
+        self.changes.retain(|(index, _)| *index < from);
     }
 
     pub(super) fn committed_to(&mut self, commit: Index) {

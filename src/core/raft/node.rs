@@ -8,13 +8,13 @@ use solder_base::types::{
 };
 
 use super::{
-    Envelope, Message, Options, Refusal, Refused, Restored, Stage, Ticket,
+    Envelope, Message, Options, Ready, Refusal, Refused, Restored, Stage, Ticket,
     election::Candidacy,
     first_election::Met,
     leader::Leader,
     log::Log,
     membership::Members,
-    outbox::Outbox,
+    progress::Progress,
     relay::Relaying,
     room::Full,
     storage::{self, Found, Storage},
@@ -66,7 +66,8 @@ pub struct Node {
     applied_before: (Index, Index, u32),
     pub(super) relaying: Relaying,
     pub(super) writes: Writes,
-    pub(super) out: Outbox,
+    /// The output so far for the next `Ready`.
+    pub(super) out: Ready,
 }
 
 #[derive(Debug)]
@@ -74,6 +75,17 @@ pub(super) enum State {
     Follower,
     Candidate(Candidacy),
     Leader(Box<Leader>),
+}
+
+impl State {
+    /// The replication progress of a peer, if this node is the leader and sends entries to that peer itself.
+    pub(super) fn peer(&self, id: NodeId) -> Option<&Progress> {
+        if let State::Leader(leader) = self { leader.peers.get(&id) } else { None }
+    }
+
+    pub(super) fn peer_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
+        if let State::Leader(leader) = self { leader.peers.get_mut(&id) } else { None }
+    }
 }
 
 /// The current role of a node.
@@ -138,7 +150,7 @@ impl Node {
             hard_state = HardState { term: log.last().term, vote: storage.no_vote() };
         }
         let mut node = Node {
-            out: Outbox::default(),
+            out: Ready::default(),
             writes: Writes::new(written),
             catching_up: catching_up || is_blank,
             closed: None,
@@ -520,8 +532,7 @@ impl Node {
     }
 
     pub fn progress_of(&self, peer: NodeId) -> Option<PeerStatus> {
-        let State::Leader(leader) = &self.state else { return None };
-        leader.peers.get(&peer).map(|progress| progress.status(peer))
+        self.state.peer(peer).map(|progress| progress.status(peer))
     }
 
     /// The first entry of the current term, if this node is the leader.
@@ -541,8 +552,7 @@ impl Node {
 
     /// Leader: the peer last reported that its storage was rolled back, so it does not count towards a quorum.
     pub fn is_known_old(&self, peer: NodeId) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
-        leader.peers.get(&peer).is_some_and(|progress| progress.is_old)
+        self.state.peer(peer).is_some_and(|progress| progress.is_old)
     }
 
     /// Leader: the peer has responded within two election timeouts, or its relay source has not reported it as silent.

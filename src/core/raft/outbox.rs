@@ -1,21 +1,9 @@
 //! Collects the parts of the next `Ready`, and puts it together.
 
-use solder_base::types::NodeId;
+use super::{Node, Persist, Ready, node::State, progress::Progress};
 
-use super::{Envelope, Node, Notice, Persist, ReadReady, Ready, Refused, node::State};
-
-/// Output collected for the next `Ready`. See `Ready` for the meaning of the fields.
-#[derive(Debug, Default)]
-pub(super) struct Outbox {
-    pub(super) send: Vec<Envelope>,
-    pub(super) send_after_persist: Vec<Envelope>,
-    pub(super) reads: Vec<ReadReady>,
-    pub(super) refused: Vec<Refused>,
-    pub(super) catch_up: Vec<NodeId>,
-    pub(super) notices: Vec<Notice>,
-}
-
-impl Outbox {
+impl Ready {
+    /// Ignores `persist` and `apply`, which `Node::ready` fills in last.
     fn is_empty(&self) -> bool {
         self.send.is_empty()
             && self.send_after_persist.is_empty()
@@ -44,7 +32,7 @@ impl Node {
 
     fn has_to_send(&self) -> bool {
         let State::Leader(leader) = &self.state else { return self.has_to_feed() };
-        let wants = |peer: &super::progress::Progress| {
+        let wants = |peer: &Progress| {
             peer.is_too_old(&self.log)
                 || peer.wants_append(&self.log, self.options.window_bytes)
                 || peer.wants_news(&self.log)
@@ -64,16 +52,7 @@ impl Node {
             out.send.append(&mut out.send_after_persist);
         }
         let apply = if self.can_give() { self.log.give(self.options.apply_bytes_max) } else { Vec::new() };
-        Ready {
-            send: out.send,
-            persist,
-            send_after_persist: out.send_after_persist,
-            apply,
-            reads: out.reads,
-            refused: out.refused,
-            catch_up: out.catch_up,
-            notices: out.notices,
-        }
+        Ready { persist, apply, ..out }
     }
 
     fn hand_out(&mut self) -> Option<Persist> {

@@ -1,11 +1,7 @@
-//! `VecDeque::pop_front_if` and `pop_back_if`, which the minimum supported Rust version lacks.
+//! `VecDeque::pop_front_if`, which the minimum supported Rust version lacks.
 
 use std::collections::VecDeque;
 
 pub(super) fn pop_front_if<T>(queue: &mut VecDeque<T>, is_wanted: impl FnOnce(&T) -> bool) -> Option<T> {
     if queue.front().is_some_and(is_wanted) { queue.pop_front() } else { None }
-}
-
-pub(super) fn pop_back_if<T>(queue: &mut VecDeque<T>, is_wanted: impl FnOnce(&T) -> bool) -> Option<T> {
-    if queue.back().is_some_and(is_wanted) { queue.pop_back() } else { None }
 }

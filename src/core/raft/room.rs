@@ -86,8 +86,7 @@ impl Node {
 
     /// Leader: this peer gets no entries, because its disk is nearly full.
     pub fn spares(&self, peer: NodeId) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
-        leader.peers.get(&peer).is_some_and(|progress| progress.is_spared)
+        self.state.peer(peer).is_some_and(|progress| progress.is_spared)
     }
 
     /// Leader: decides which peers are spared.
@@ -109,8 +108,7 @@ impl Node {
 
     /// Leader: records whether a peer has free disk space.
     pub(super) fn hears_of_room(&mut self, from: NodeId, has_room: bool) {
-        let State::Leader(leader) = &mut self.state else { return };
-        let Some(peer) = leader.peers.get_mut(&from) else { return };
+        let Some(peer) = self.state.peer_mut(from) else { return };
         if peer.is_full == has_room {
             peer.is_full = !has_room;
             self.weigh_room();

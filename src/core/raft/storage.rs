@@ -272,9 +272,7 @@ impl Node {
     pub fn greeted(&mut self, by: NodeId, memory: Memory) {
         self.relay_greeted(by, memory.relays);
         let memory = if self.options.bugs.has(Bug::OldVotes) { Memory::NONE } else { memory };
-        if let State::Leader(leader) = &mut self.state
-            && let Some(peer) = leader.peers.get_mut(&by)
-        {
+        if let Some(peer) = self.state.peer_mut(by) {
             peer.connected(&self.log);
         }
         if self.members.latest().contains(by) {

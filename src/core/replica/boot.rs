@@ -48,11 +48,8 @@ pub fn reconcile(store: &Store, log: Log) -> Result<Boot, Gap> {
         return Err(Gap { applied, log_start: log.start });
     }
     let keep = term_known(&log, applied);
-    let entries = if keep {
-        log.entries.into_iter().filter(|entry| entry.index() > applied.index).collect()
-    } else {
-        Vec::new()
-    };
+    let mut entries = if keep { log.entries } else { Vec::new() };
+    entries.retain(|entry| entry.index() > applied.index);
     // A store that is catching up applies nothing of its log.
     let committed = log.committed.filter(|_| keep && !catching_up).map_or(applied.index, |id| id.index);
     let restored = Restored {

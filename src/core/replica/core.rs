@@ -166,7 +166,7 @@ impl Replica {
             Event::PeerLost(id) => self.node.peer_lost(id),
             Event::Propose { request, data } => self.propose(request, data, effects),
             Event::ChangeMembers { request, change, info } => {
-                self.change_members(request, change, info, effects);
+                self.take(request, Proposal::Change(change, info), effects);
             }
             Event::Read { request } => self.read(request, effects),
             Event::TransferLeader { request, to } => self.transfer_leader(request, to, effects),
@@ -230,13 +230,11 @@ impl Replica {
             let answer = Answer::Refused(Error::RequestTooLarge);
             return effects.push(Effect::Answer { request, answer });
         }
-        if self.admit(request, effects) {
-            self.take(request, Proposal::Command(data), effects);
-        }
+        self.take(request, Proposal::Command(data), effects);
     }
 
     fn take(&mut self, request: RequestId, proposal: Proposal, effects: &mut Vec<Effect>) {
-        let id = self.wait(request, Kind::Proposal);
+        let Some(id) = self.admit(request, Kind::Proposal, effects) else { return };
         if self.node.takes_proposals() {
             self.put_forward(id, proposal);
         } else if !self.pending_proposals.hold(id, proposal) {
@@ -273,31 +271,13 @@ impl Replica {
         }
     }
 
-    fn change_members(
-        &mut self,
-        request: RequestId,
-        change: MembershipChange,
-        info: Bytes,
-        effects: &mut Vec<Effect>,
-    ) {
-        if self.admit(request, effects) {
-            self.take(request, Proposal::Change(change, info), effects);
-        }
-    }
-
     fn read(&mut self, request: RequestId, effects: &mut Vec<Effect>) {
-        if self.admit(request, effects) {
-            let id = self.wait(request, Kind::Read);
-            // On a leader, Raft itself batches reads by heartbeat round.
-            match self.node.role() {
-                Role::Leader => self.node.read_index(id),
-                _ => self.reads.push(id),
-            }
+        let Some(id) = self.admit(request, Kind::Read, effects) else { return };
+        // On a leader, Raft itself batches reads by heartbeat round.
+        match self.node.role() {
+            Role::Leader => self.node.read_index(id),
+            _ => self.reads.push(id),
         }
-    }
-
-    fn wait(&mut self, request: RequestId, kind: Kind) -> ProposalId {
-        self.waiting.add(request, kind, self.node.term(), self.now_tick)
     }
 
     fn ask_again(&mut self) {
@@ -334,13 +314,13 @@ impl Replica {
         effects.push(Effect::Answer { request, answer });
     }
 
-    fn admit(&mut self, request: RequestId, effects: &mut Vec<Effect>) -> bool {
-        let room = self.waiting.len() < self.requests_max;
-        if !room {
-            let answer = Answer::Refused(Error::TooManyRequests);
-            effects.push(Effect::Answer { request, answer });
+    /// Registers a request and returns its ID, or rejects the request if too many are pending.
+    fn admit(&mut self, request: RequestId, kind: Kind, effects: &mut Vec<Effect>) -> Option<ProposalId> {
+        if self.waiting.len() >= self.requests_max {
+            effects.push(Effect::Answer { request, answer: Answer::Refused(Error::TooManyRequests) });
+            return None;
         }
-        room
+        Some(self.waiting.add(request, kind, self.node.term(), self.now_tick))
     }
 
     fn persisted(&mut self, ticket: Ticket, effects: &mut Vec<Effect>) {

@@ -78,11 +78,8 @@ impl Reads {
 
     /// Completes the request with this ID and returns its reads. Empty if it was already completed.
     pub(super) fn answered(&mut self, id: ProposalId) -> Vec<ProposalId> {
-        if self.is_out(id) {
-            self.out.take().map_or_else(Vec::new, |question| question.reads)
-        } else {
-            Vec::new()
-        }
+        let question = self.out.take_if(|question| question.reads.first() == Some(&id));
+        question.map_or_else(Vec::new, |question| question.reads)
     }
 }
 

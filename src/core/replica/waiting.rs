@@ -64,10 +64,13 @@ impl Waiting {
 
     /// Registers a request and returns its proposal ID. `term` is this board's current term.
     pub(super) fn add(&mut self, id: RequestId, kind: Kind, term: Term, now_tick: u64) -> ProposalId {
+        self.insert(Request { id, kind, term, deadline_tick: now_tick + self.timeout_ticks })
+    }
+
+    fn insert(&mut self, request: Request) -> ProposalId {
         let number = self.next;
         self.next += 1;
-        let deadline_tick = now_tick + self.timeout_ticks;
-        self.requests.insert(number, Request { id, kind, term, deadline_tick });
+        self.requests.insert(number, request);
         ProposalId { origin: self.origin, number }
     }
 
@@ -96,11 +99,8 @@ impl Waiting {
 
     /// Gives a waiting request a new id, and the current term.
     pub(super) fn rename(&mut self, id: ProposalId, term: Term) -> Option<ProposalId> {
-        let request = Request { term, ..self.take(id)? };
-        let number = self.next;
-        self.next += 1;
-        self.requests.insert(number, request);
-        Some(ProposalId { origin: self.origin, number })
+        let request = self.take(id)?;
+        Some(self.insert(Request { term, ..request }))
     }
 
     fn take(&mut self, id: ProposalId) -> Option<Request> {
@@ -151,19 +151,17 @@ impl Waiting {
     }
 
     pub(super) fn expire(&mut self, now_tick: u64, effects: &mut Vec<Effect>) {
-        let expired: Vec<u64> = self
-            .requests
-            .iter()
-            .filter(|(_, request)| request.deadline_tick <= now_tick)
-            .map(|(number, _)| *number)
-            .collect();
-        for request in expired.into_iter().filter_map(|number| self.requests.remove(&number)) {
+        self.requests.retain(|_, request| {
+            if request.deadline_tick > now_tick {
+                return true;
+            }
             let answer = match request.kind {
                 Kind::Proposal => Answer::Unknown(Error::Timeout),
                 Kind::Read => Answer::Refused(Error::Timeout),
             };
             effects.push(Effect::Answer { request: request.id, answer });
-        }
+            false
+        });
         self.confirmed.retain(|(_, number)| self.requests.contains_key(number));
     }
 }

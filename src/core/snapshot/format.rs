@@ -1,12 +1,14 @@
 //! Encodes and decodes the blocks of a snapshot. `mod.rs` shows the byte layout.
 
-use crc32fast::Hasher;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use solder_base::types::{
     AlarmKind, Bytes, ClusterId, EntryId, LeaseId, Membership, NodeId, Revision, limits,
 };
 
-use crate::store::{Lease, TransferTail};
+use crate::{
+    store::{Lease, TransferTail},
+    wal::crc,
+};
 
 pub(super) const MAGIC: &[u8; 8] = b"SolderSn";
 
@@ -185,11 +187,4 @@ pub(super) fn decode_items<T: DeserializeOwned>(bytes: &[u8]) -> Option<Vec<T>> 
         left = rest;
     }
     Some(items)
-}
-
-/// Continues the crc of the previous data.
-pub(super) fn crc(before: u32, parts: &[&[u8]]) -> u32 {
-    let mut hasher = Hasher::new_with_initial(before);
-    parts.iter().for_each(|part| hasher.update(part));
-    hasher.finalize()
 }

@@ -38,11 +38,8 @@ impl OwnKeys {
     }
 
     pub fn of_store(store: &Store) -> Result<OwnKeys, SnapshotError> {
-        let rows = read_prefix(store, PRIVATE)?.into_iter().map(|row| OwnKey {
-            key: row.key,
-            value: row.value,
-            lease: row.lease,
-        });
+        let rows = read_prefix(store, PRIVATE)?.into_iter();
+        let rows = rows.map(|RevRecord { key, value, lease, .. }| OwnKey { key, value, lease });
         Ok(OwnKeys::of(rows.collect(), store.leases().map_err(ReadError::from)?))
     }
 }

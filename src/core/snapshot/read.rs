@@ -14,10 +14,10 @@ use super::{
     SnapshotError,
     format::{
         BLOCK_HEADER_BYTES, BlockHeader, Counts, Head, Kind, LeaseRow, MAGIC, Member, SHA_BYTES, VERSION,
-        crc, decode_items, padding_bytes,
+        decode_items, padding_bytes,
     },
 };
-use crate::store::RevRecord;
+use crate::{store::RevRecord, wal::crc};
 
 /// A part of the snapshot, in order. The head comes first.
 #[derive(Clone, Debug, PartialEq, Eq)]

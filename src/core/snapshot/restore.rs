@@ -238,11 +238,9 @@ impl Partial {
         mark.write_all(names.as_bytes())?;
         mark.sync_all()?;
         sync_directory(&self.path)?;
-        let (files, folders): (Vec<_>, Vec<_>) = made.into_iter().partition(|(is_file, _)| *is_file);
-        for part in [folders, files] {
-            for (_, name) in part {
-                rename(&self.made().join(&name), &dir.join(&name))?;
-            }
+        // The sort has put the folders first.
+        for (_, name) in made {
+            rename(&self.made().join(&name), &dir.join(&name))?;
         }
         Ok(())
     }

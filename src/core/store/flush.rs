@@ -253,12 +253,7 @@ impl Store {
 
     fn plan(&self, share: u32) -> Option<Plan> {
         let compacted = self.flushed.as_ref()?.state.compacted;
-        Plan::make(
-            &self.progress,
-            compacted,
-            &self.pins,
-            self.options.flush_pages_max / share,
-            self.options.bugs,
-        )
+        let pages_max = self.options.flush_pages_max / share;
+        Plan::make(&self.progress, compacted, &self.pins, pages_max, self.options.bugs)
     }
 }

@@ -30,20 +30,18 @@ impl HashCursor {
     pub fn pinned(&self) -> Revision {
         self.compacted
     }
+
+    fn end(&self) -> HashAt {
+        let hash = self.hasher.clone().finalize();
+        HashAt { hash, revision: self.revision, compact_revision: self.compacted }
+    }
 }
 
 impl Store {
     /// Starts hashing everything up to a revision. Revision 0 means the newest.
     pub fn hash_at(&self, revision: Revision) -> Result<HashCursor, Error> {
         self.check_ready()?;
-        let compacted = self.compacted();
-        let revision = if revision.0 > 0 { revision } else { self.revision() };
-        if revision > self.revision() {
-            return Err(Error::FutureRevision);
-        }
-        if revision < compacted {
-            return Err(Error::Compacted(compacted));
-        }
+        let (revision, compacted) = (self.resolve_revision(revision)?, self.compacted());
         Ok(HashCursor { revision, compacted, next: KeyRev::default(), hasher: Hasher::new() })
     }
 
@@ -68,13 +66,6 @@ impl Store {
             }
         }
         Ok(None)
-    }
-}
-
-impl HashCursor {
-    fn end(&self) -> HashAt {
-        let hash = self.hasher.clone().finalize();
-        HashAt { hash, revision: self.revision, compact_revision: self.compacted }
     }
 }
 

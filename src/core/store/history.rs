@@ -24,9 +24,7 @@ impl Store {
         limits: SliceLimits,
     ) -> Result<HistorySlice, ReadError> {
         self.check_ready()?;
-        if from.main < self.compacted() {
-            return Err(Error::Compacted(self.compacted()).into());
-        }
+        self.check_not_compacted(from.main)?;
         Ok(self.slice_of_history(from, range, limits)?)
     }
 

@@ -14,7 +14,7 @@
 //!
 //! The cache holds no older revisions and does not survive a restart.
 
-use std::{cmp::Ordering, collections::BTreeMap, ops::Bound, sync::Arc};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use super::{Record, Records, format};
 
@@ -122,43 +122,36 @@ impl Hot {
 pub(super) struct Filling {
     start: Vec<u8>,
     rows: Records,
-    bytes: u64,
 }
 
 impl Filling {
     /// Starts at a position that no block covers.
     pub(super) fn from(start: &[u8]) -> Filling {
-        Filling { start: start.to_vec(), rows: Records::default(), bytes: 0 }
+        Filling { start: start.to_vec(), rows: Records::default() }
     }
 
     /// Adds the next existing row, with its prefix.
     pub(super) fn row(&mut self, hot: &mut Hot, prefix: &[u8], row: &Record<'_>) {
-        let weight_bytes = row.weight_bytes();
-        if weight_bytes > ROW_BYTES_MAX {
+        if row.weight_bytes() > ROW_BYTES_MAX {
             // The block ends before this row, and the next one begins after it.
             self.end(hot, prefix);
-            self.begin(&format::behind(prefix));
+            *self = Filling::from(&format::behind(prefix));
             return;
         }
         self.rows.push(row, BLOCK_ROWS - 1 - self.rows.len());
-        self.bytes += weight_bytes;
         if self.rows.len() == BLOCK_ROWS {
             let end = format::behind(prefix);
             self.end(hot, &end);
-            self.begin(&end);
+            *self = Filling::from(&end);
         }
     }
 
     /// Finishes the current block. The walk has reached `end`, and there are no more rows before `end`.
     pub(super) fn end(&mut self, hot: &mut Hot, end: &[u8]) {
         // Empty ranges are cached too, so that they are not searched again.
-        if self.start.as_slice().cmp(end) == Ordering::Less {
+        if self.start.as_slice() < end {
             hot.keep(&self.start, end, std::mem::take(&mut self.rows));
         }
-    }
-
-    fn begin(&mut self, start: &[u8]) {
-        *self = Filling::from(start);
     }
 }
 

@@ -328,6 +328,20 @@ impl Store {
         if self.mark.is_some() { Err(Error::NotReady) } else { Ok(()) }
     }
 
+    /// Checks that a requested revision can be read. A revision of 0 or less means the current revision.
+    fn resolve_revision(&self, requested: Revision) -> Result<Revision, Error> {
+        let revision = if requested.0 > 0 { requested } else { self.revision() };
+        if revision > self.revision() {
+            return Err(Error::FutureRevision);
+        }
+        self.check_not_compacted(revision)?;
+        Ok(revision)
+    }
+
+    fn check_not_compacted(&self, revision: Revision) -> Result<(), Error> {
+        if revision < self.compacted() { Err(Error::Compacted(self.compacted())) } else { Ok(()) }
+    }
+
     /// Checks that nothing was removed that was readable at `revision`.
     fn check_removed(&self, revision: Revision) -> Result<(), Error> {
         self.check_ready()?;

@@ -145,13 +145,7 @@ impl Store {
     pub fn range_at(&self, request: &RangeRequest) -> Result<RangeAt, Error> {
         self.check_ready()?;
         check_range(request)?;
-        let revision = if request.revision.0 > 0 { request.revision } else { self.revision() };
-        if revision > self.revision() {
-            return Err(Error::FutureRevision);
-        }
-        if revision < self.compacted() {
-            return Err(Error::Compacted(self.compacted()));
-        }
+        let revision = self.resolve_revision(request.revision)?;
         Ok(RangeAt { request: request.clone(), at: KeyRev::end_of(revision) })
     }
 
@@ -178,9 +172,7 @@ impl Store {
 
     /// Returns the version of a key at position `at`, or `None` if the key does not exist there.
     pub fn get(&self, key: &[u8], at: KeyRev) -> Result<Option<RevRecord>, ReadError> {
-        if at.main < self.compacted() {
-            return Err(Error::Compacted(self.compacted()).into());
-        }
+        self.check_not_compacted(at.main)?;
         self.get_kept(key, at)
     }
 

@@ -19,11 +19,11 @@ use serde::{Deserialize, Serialize};
 use solder_base::types::{EntryId, KeyRev, LeaseId};
 
 use super::{
-    RevRecord, Store, StoreError, Table, Transaction, TransferBase, TransferSlice, TransferTail,
-    format::{self, Version},
+    RevRecord, Store, StoreError, Table, Transaction, TransferBase, TransferSlice, TransferTail, format,
     removal::Progress,
     state::{self, AsOf, State},
     versions::{Adding, Versions},
+    view::Found,
 };
 
 /// The progress of an incoming transfer. It is stored in the database while the store catches up.
@@ -162,12 +162,7 @@ fn further(a: EntryId, b: EntryId) -> EntryId {
 /// Adds a record to all tables. Records arrive in order, so any existing records of the same key are older.
 fn keep(txn: &mut dyn Transaction, record: &RevRecord) -> Result<(), StoreError> {
     let RevRecord { rev, key, value, .. } = record;
-    let version = Version {
-        tombstone: record.tombstone,
-        create: record.create,
-        version: record.version,
-        lease: record.lease,
-    };
+    let version = Found::of(&record.as_record()).version;
     let held_before = newest_lease(txn, key)?;
     if held_before != version.lease {
         if !held_before.is_none() {

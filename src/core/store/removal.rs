@@ -54,10 +54,6 @@ impl Progress {
         self.walk > KeyRev::end_of(revision)
     }
 
-    fn is_finished(&self) -> bool {
-        self.has_passed(self.target)
-    }
-
     fn advance(&mut self, walk: KeyRev) {
         self.walk = walk;
         self.done = self.done.max(walk.min(KeyRev { main: self.target, sub: 0 }));
@@ -135,11 +131,8 @@ impl Plan {
             until = pins.transfers.values().map(|cursor| cursor.next()).fold(until, Ord::min);
         }
         let deletes_max = (pages_max / PAGES_PER_DELETE).max(1);
-        (from.target.0 > 0 && !from.is_finished() && from.walk < until).then_some(Plan {
-            from,
-            until,
-            deletes_max,
-        })
+        let has_work = from.target.0 > 0 && !from.has_passed(from.target) && from.walk < until;
+        has_work.then_some(Plan { from, until, deletes_max })
     }
 
     pub(super) fn target(&self) -> Revision {

@@ -149,9 +149,8 @@ impl Store {
     pub fn transfer_tail(&self) -> Result<TransferTail, StoreError> {
         let state = self.state();
         let snapshot = self.base()?;
-        let last = self
-            .view(&*snapshot)
-            .seek_before(Table::Revs, &format::rev_key(KeyRev::end_of(state.revision)))?;
+        let end = format::rev_key(KeyRev::end_of(state.revision));
+        let last = self.view(&*snapshot).seek_before(Table::Revs, &end)?;
         let last = last.map_or(Ok(KeyRev::default()), |(row, _)| format::decode_rev(row))?;
         drop(snapshot);
         Ok(TransferTail {

@@ -159,7 +159,7 @@ impl<'a> View<'a> {
 }
 
 impl Found {
-    /// Extracts the version from a record that is not a tombstone.
+    /// Extracts the version from a record.
     pub(super) fn of(record: &Record<'_>) -> Found {
         let Record { rev, create, version, lease, tombstone, .. } = *record;
         Found { rev, version: Version { tombstone, create, version, lease } }

@@ -45,9 +45,7 @@ impl Directory {
         let path = path.into();
         if !path.is_dir() {
             DirBuilder::new().mode(0o700).create(&path)?;
-            sync_directory(
-                path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")),
-            )?;
+            sync_directory(path.parent().unwrap_or(Path::new(".")))?;
         }
         owner_only(&path);
         overwrite_in_place(&path);

@@ -33,7 +33,7 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 /// CRC-32 of `parts`, one after the other, starting with `seed`.
-pub(super) fn crc(seed: u32, parts: &[&[u8]]) -> u32 {
+pub(crate) fn crc(seed: u32, parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(seed);
     parts.iter().for_each(|part| hasher.update(part));
     hasher.finalize()

@@ -37,7 +37,7 @@ const IDS_AT: usize = 96;
 const IDS_MAX: usize = 400;
 
 /// The header of a segment.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Header {
     /// The format's version: see `VERSION`.
     pub version: u32,

@@ -133,18 +133,8 @@ impl<D: Disk> Wal<D> {
         rng: fastrand::Rng,
         ring: Ring,
     ) -> Result<Wal<D>, WalError> {
-        let header = Header {
-            version: VERSION,
-            sequence: 0,
-            first_batch: 1,
-            cluster: options.cluster,
-            member: options.member,
-            preceding: EntryId::default(),
-            hard_state: HardState::default(),
-            crc_seed: 0,
-            segment_bytes: 0,
-            members: Membership::default(),
-        };
+        // A placeholder for the segment before the first. `roll` writes the first real header.
+        let header = Header::default();
         let (last, hard_state) = (header.preceding, header.hard_state);
         let position = Position { header, end: 0, next_batch: 1, last, hard_state };
         let mut wal = Wal::at(disk, options, rng, ring, position);

@@ -59,6 +59,7 @@ pub use batch::BatchHeader;
 pub use directory::{Directory, NewSlot};
 pub use disk::{Disk, Slot};
 pub use error::WalError;
+pub(crate) use format::crc;
 pub use format::{BATCHES_AT, BLOCK, VERSION};
 pub use header::Header;
 pub use inspect::{Found, Inspector, Summary};

@@ -113,12 +113,8 @@ impl<'a> Cursor<'a> {
         if bytes > room {
             return Ok(Next::Torn(torn));
         }
-        let payload = read(
-            disk,
-            self.segment.slot,
-            self.offset + BATCH_HEADER_BYTES as u64,
-            header.payload_bytes.into(),
-        )?;
+        let payload_at = self.offset + BATCH_HEADER_BYTES as u64;
+        let payload = read(disk, self.segment.slot, payload_at, header.payload_bytes.into())?;
         if !header.covers(&payload, seed) && !self.bugs.has(Bug::TornBatchAccepted) {
             return Ok(Next::Torn(torn));
         }

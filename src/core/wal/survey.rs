@@ -55,15 +55,26 @@ impl Survey {
         let slots = disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
         let mut survey = Survey::default();
         for (slot, bytes) in slots {
-            match look(disk, slot, bytes)? {
-                Found::Segment(segment) => survey.chain.push(segment),
-                Found::Spare(spare) => survey.spares.push(spare),
-            }
+            survey.add(disk, slot, bytes)?;
         }
         survey.chain.sort_by_key(|segment| segment.header.sequence);
         survey.check_chain(disk)?;
         survey.check_spares(disk)?;
         Ok(survey)
+    }
+
+    /// Reads the header of a slot, and adds the slot to the chain or to the spares.
+    fn add<D: Disk>(&mut self, disk: &mut D, slot: Slot, bytes: u64) -> Result<(), WalError> {
+        let copies = [header_copy(disk, slot, bytes, 0)?, header_copy(disk, slot, bytes, 1)?];
+        if let [HeaderCopy::Version(version), _] | [_, HeaderCopy::Version(version)] = copies {
+            return Err(WalError::Version { file: disk.file(slot), version });
+        }
+        match segment(slot, copies) {
+            None => self.spares.push(blank(disk, slot, bytes)?),
+            Some(segment) if u64::from(segment.header.segment_bytes) == bytes => self.chain.push(segment),
+            Some(segment) => return Err(wrong_size(disk, slot, bytes, segment.header.segment_bytes.into())),
+        }
+        Ok(())
     }
 
     /// The cluster and member that own this WAL, or `None` if there is no WAL.
@@ -124,9 +135,8 @@ impl Readable {
         let slots = disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
         let (mut survey, mut headless, mut damage) = (Survey::default(), Vec::new(), None);
         for (slot, bytes) in slots {
-            match look(disk, slot, bytes) {
-                Ok(Found::Segment(segment)) => survey.chain.push(segment),
-                Ok(Found::Spare(spare)) => survey.spares.push(spare),
+            match survey.add(disk, slot, bytes) {
+                Ok(()) => {}
                 Err(error @ WalError::Damaged { .. }) => {
                     damage.get_or_insert(error);
                     headless.push(slot);
@@ -149,27 +159,6 @@ impl Readable {
         let rest = chain.split_off(whole.min(chain.len()));
         Ok(Readable { chain, rest, headless, damage })
     }
-}
-
-enum Found {
-    Segment(Segment),
-    Spare(Spare),
-}
-
-fn look<D: Disk>(disk: &mut D, slot: Slot, bytes: u64) -> Result<Found, WalError> {
-    let copies = [header_copy(disk, slot, bytes, 0)?, header_copy(disk, slot, bytes, 1)?];
-    if let Some(&HeaderCopy::Version(version)) =
-        copies.iter().find(|copy| matches!(copy, HeaderCopy::Version(_)))
-    {
-        return Err(WalError::Version { file: disk.file(slot), version });
-    }
-    let Some(segment) = segment(slot, copies) else {
-        return blank(disk, slot, bytes).map(Found::Spare);
-    };
-    if u64::from(segment.header.segment_bytes) != bytes {
-        return Err(wrong_size(disk, slot, bytes, segment.header.segment_bytes.into()));
-    }
-    Ok(Found::Segment(segment))
 }
 
 /// Picks the newer valid copy as the header. If the other copy differs, it is either damaged, or left from the slot's

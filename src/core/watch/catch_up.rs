@@ -211,6 +211,7 @@ impl<E: Event> Hub<E> {
         first
     }
 
+    /// Makes a watcher wait for its turn to send its events from the slice.
     fn wait_in_slice(&mut self, number: Number, cursor: KeyRev) {
         self.move_to(number, cursor);
         self.watchers[number].state = State::InSlice;
@@ -300,8 +301,7 @@ impl<E: Event> Hub<E> {
         if self.slice_deadline().is_none_or(|deadline| deadline > self.now) {
             return;
         }
-        let late = self.watchers.iter().filter(|(_, watcher)| watcher.state == State::InSlice);
-        for number in late.map(|(number, _)| number).collect::<Vec<_>>() {
+        for number in self.select(|watcher| watcher.state == State::InSlice) {
             self.settle(number);
         }
     }

@@ -138,6 +138,11 @@ impl<E: Event> Hub<E> {
         self.streams.remove(stream.0);
     }
 
+    /// The watchers that match. They are collected, so that the caller can change the hub while it goes through them.
+    pub(super) fn select(&self, matches: impl Fn(&Watcher) -> bool) -> Vec<Number> {
+        self.watchers.iter().filter(|(_, watcher)| matches(watcher)).map(|(number, _)| number).collect()
+    }
+
     /// Adds a watch. Its id must not be in use on this stream. A `start` of 0 means the next revision.
     pub fn create(&mut self, stream: StreamId, id: WatchId, request: WatchRequest) {
         let WatchRequest { range, start, prev_kv, no_put, no_delete, progress_notify } = request;
@@ -354,8 +359,7 @@ impl<E: Event> Hub<E> {
 
     /// Makes all live watchers fall behind, because the changes after `told` can only be read from history.
     fn cut(&mut self, told: Revision) {
-        let live: Vec<Number> = self.watchers.iter().map(|(number, _)| number).collect();
-        for number in live {
+        for number in self.select(|_| true) {
             let watcher = &mut self.watchers[number];
             match watcher.state {
                 State::Live => watcher.cursor = watcher.cursor.max(beginning(told.next())),
@@ -392,8 +396,7 @@ impl<E: Event> Hub<E> {
         let late = |watcher: &Watcher| {
             watcher.state == State::Behind && watcher.cursor.main < self.compacted && !watcher.owed
         };
-        let late = self.watchers.iter().filter(|(_, watcher)| late(watcher));
-        for number in late.map(|(number, _)| number).collect::<Vec<_>>() {
+        for number in self.select(late) {
             self.settle(number);
         }
     }

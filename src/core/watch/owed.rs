@@ -42,9 +42,7 @@ impl<E: Event> Hub<E> {
 
     /// Handles the loss of all history before `compacted`, including pinned history.
     pub(super) fn lose(&mut self, compacted: Revision) {
-        let lost =
-            self.watchers.iter().filter(|(_, watcher)| watcher.owed && watcher.cursor.main < compacted);
-        for number in lost.map(|(number, _)| number).collect::<Vec<_>>() {
+        for number in self.select(|watcher| watcher.owed && watcher.cursor.main < compacted) {
             self.forgive(number);
         }
         self.compact(compacted);

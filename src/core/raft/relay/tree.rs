@@ -133,10 +133,10 @@ impl Tree {
     /// The learners assigned to each source, including those that it has not delivered to yet.
     fn subscribers(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
         let mut all = BTreeMap::<NodeId, Vec<NodeId>>::new();
-        for (id, source) in
-            self.learners.iter().filter_map(|(id, learner)| Some((id, learner.feed.source()?)))
-        {
-            all.entry(source).or_default().push(*id);
+        for (id, learner) in &self.learners {
+            if let Some(source) = learner.feed.source() {
+                all.entry(source).or_default().push(*id);
+            }
         }
         all
     }
@@ -146,6 +146,10 @@ impl Node {
     fn leading(&self) -> Option<&Leader> {
         let State::Leader(leader) = &self.state else { return None };
         Some(leader)
+    }
+
+    fn learner(&self, id: NodeId) -> Option<&Learner> {
+        self.leading()?.tree.learners.get(&id)
     }
 
     fn learners_that(&self, is_meant: impl Fn(&Learner) -> bool) -> Vec<NodeId> {
@@ -225,9 +229,8 @@ impl Node {
         let Some(Leader { tree, .. }) = self.leading() else { return false };
         let is_recent =
             |learner: &Learner| tree.now_tick - learner.asked_tick < self.options.election_ticks.into();
-        tree.learners
-            .get(&id)
-            .is_some_and(|learner| learner.number > 0 && learner.feed == Feed::Direct && is_recent(learner))
+        let was_taken_back = |learner: &Learner| learner.number > 0 && learner.feed == Feed::Direct;
+        tree.learners.get(&id).is_some_and(|learner| was_taken_back(learner) && is_recent(learner))
     }
 
     pub(super) fn take_back_with_subscribers(&mut self, id: NodeId) {
@@ -241,20 +244,14 @@ impl Node {
     pub(super) fn tree_greeted(&mut self, by: NodeId) {
         self.take_back(by, Cause::Moved);
         if let State::Leader(leader) = &mut self.state {
-            leader
-                .tree
-                .learners
-                .values_mut()
-                .for_each(|learner| learner.shunned.retain(|source, _| *source != by));
+            for learner in leader.tree.learners.values_mut() {
+                learner.shunned.remove(&by);
+            }
         }
     }
 
     pub(super) fn on_silent(&mut self, number: u64, id: NodeId) {
-        if self
-            .leading()
-            .and_then(|leader| leader.tree.learners.get(&id))
-            .is_some_and(|learner| learner.number == number)
-        {
+        if self.learner(id).is_some_and(|learner| learner.number == number) {
             self.take_back_with_subscribers(id);
         }
     }
@@ -293,9 +290,9 @@ impl Node {
             return;
         }
         let (now_tick, due) = (tree.now_tick, std::mem::replace(&mut tree.planned_commit, self.log.commit()));
-        tree.learners
-            .values_mut()
-            .for_each(|learner| learner.shunned.retain(|_, until_tick| *until_tick > now_tick));
+        for learner in tree.learners.values_mut() {
+            learner.shunned.retain(|_, until_tick| *until_tick > now_tick);
+        }
         let steady = self.steady_peers(due);
         self.check_learners(now_tick, &steady);
         for (id, source) in self.plan(&steady) {
@@ -317,12 +314,8 @@ impl Node {
                 && !peer.is_full
                 && self.knows_relay(**id)
         };
-        self.leading()
-            .into_iter()
-            .flat_map(|leader| &leader.peers)
-            .filter(is_steady)
-            .map(|(id, _)| *id)
-            .collect()
+        let peers = self.leading().into_iter().flat_map(|leader| &leader.peers);
+        peers.filter(is_steady).map(|(id, _)| *id).collect()
     }
 
     /// Asks learners for their positions. Takes back those that do not respond or whose source is no longer usable.
@@ -350,9 +343,8 @@ impl Node {
             self.take_back(id, if is_fed { Cause::Silent } else { Cause::Failed });
         }
         let check_ticks = self.options.relay_check_ticks.into();
-        for id in self
-            .learners_that(|learner| has_answered(learner) && now_tick - learner.asked_tick >= check_ticks)
-        {
+        let is_due = |learner: &Learner| now_tick - learner.asked_tick >= check_ticks;
+        for id in self.learners_that(|learner| has_answered(learner) && is_due(learner)) {
             self.assign(id, None);
         }
     }
@@ -369,12 +361,8 @@ impl Node {
         let mut places: Vec<Place> =
             steady.iter().filter(|id| self.members.is_voter(**id)).map(|id| place(id, 0)).collect();
         if places.is_empty() {
-            places.extend(
-                tree.those(|learner| learner.feed == Feed::Direct)
-                    .iter()
-                    .filter(|id| steady.contains(id))
-                    .map(|id| place(id, 0)),
-            );
+            let direct = tree.those(|learner| learner.feed == Feed::Direct);
+            places.extend(direct.iter().filter(|id| steady.contains(id)).map(|id| place(id, 0)));
             places.sort_by_key(|place| Reverse(place.subscribers));
             places.truncate(ROOTS);
         }

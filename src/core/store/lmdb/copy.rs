@@ -19,7 +19,7 @@ use heed::{CompactionOption, EnvFlags};
 use rustix::fs::OFlags;
 use solder_base::system::rename;
 
-use super::{Backend as _, Inspect, Lmdb, Open, Reading, StoreError, Usage, data_path, failed, io_error};
+use super::{Backend as _, Inspect, Lmdb, Open, ReadTxn, StoreError, Usage, data_path, db_error, io_error};
 
 fn copy_path(dir: &Path) -> PathBuf {
     dir.join("data.mdb.copy")
@@ -65,7 +65,7 @@ fn write(lmdb: &Lmdb) -> Result<(), StoreError> {
     let copied = lmdb.held().env.copy_to_file(&mut file, CompactionOption::Enabled);
     drop(turn);
     let done = copied
-        .map_err(|error| failed(&lmdb.dir, error))
+        .map_err(|error| db_error(&lmdb.dir, error))
         .and_then(|()| file.sync_all().map_err(|error| io_error(&path, "cannot be synced", error)));
     // Delete a partial copy, so that it does not waste disk space.
     done.or_else(|error| remove(&lmdb.dir).and(Err(error)))
@@ -85,6 +85,6 @@ pub(super) fn adopt(lmdb: &Lmdb, check: &mut Inspect<'_>) -> Result<(), StoreErr
 fn look_into(path: &Path, check: &mut Inspect<'_>) -> Result<(), StoreError> {
     let bytes = fs::metadata(path).map_err(|error| io_error(path, "cannot be read", error))?.len();
     let open = Open::at(path, bytes, EnvFlags::NO_SUB_DIR)?;
-    let txn = open.reader().map_err(|error| failed(path, error))?;
-    check(&Reading { txn, tables: open.tables, dir: path, _turn: None, _open: None })
+    let txn = open.reader().map_err(|error| db_error(path, error))?;
+    check(&ReadTxn { txn, tables: open.tables, dir: path, _turn: None, _open: None })
 }

@@ -116,20 +116,20 @@ impl Open {
     /// Opens an environment. `path` is the data file with NO_SUB_DIR, and otherwise its directory.
     fn at(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Open, StoreError> {
         let env = open_env(path, map_bytes, flags)?;
-        let tables = make_tables(&env).map_err(|error| failed(path, error))?;
+        let tables = make_tables(&env).map_err(|error| db_error(path, error))?;
         Open::of(path, env, tables)
     }
 
     /// Opens an environment read-only. Returns `None` if it has no tables.
     fn read_only(dir: &Path, map_bytes: u64) -> Result<Option<Open>, StoreError> {
         let env = open_env(dir, map_bytes, EnvFlags::READ_ONLY)?;
-        let tables = find_tables(&env).map_err(|error| failed(dir, error))?;
+        let tables = find_tables(&env).map_err(|error| db_error(dir, error))?;
         tables.map(|tables| Open::of(dir, env, tables)).transpose()
     }
 
     fn of(path: &Path, env: Env<WithoutTls>, tables: Tables) -> Result<Open, StoreError> {
         let page_bytes = env.unnamed_database_stat().page_size;
-        let data = env.try_clone_inner_file().map_err(|error| failed(path, error))?;
+        let data = env.try_clone_inner_file().map_err(|error| db_error(path, error))?;
         Ok(Open { env, tables, page_bytes, data, allocated_bytes: AtomicU64::new(0) })
     }
 
@@ -208,8 +208,8 @@ impl Lmdb {
             Err(error) => return Err(error.into()),
         }
         let _turn = self.turns.write();
-        let txn = open.env.write_txn().map_err(|error| failed(&self.dir, error))?;
-        let mut writing = Writing { txn, tables: &open.tables, dir: &self.dir, map_is_full: false };
+        let txn = open.env.write_txn().map_err(|error| db_error(&self.dir, error))?;
+        let mut writing = WriteTxn { txn, tables: &open.tables, dir: &self.dir, map_is_full: false };
         // Dropping the transaction, here or below, aborts it.
         work(&mut writing).map_err(|error| Failed { error, map_is_full: writing.map_is_full })?;
         match writing.txn.commit() {
@@ -220,7 +220,7 @@ impl Lmdb {
             }
             done => done.map_err(|error| Failed {
                 map_is_full: is_map_full(&error),
-                error: failed(&self.dir, error),
+                error: db_error(&self.dir, error),
             }),
         }
     }
@@ -269,7 +269,7 @@ impl Lmdb {
         }
         // SAFETY: every transaction of this environment is opened with `self.open` held for reading and closed before
         // that is released, so none is open now. No other process has the file open, because of `LOCK`.
-        unsafe { open.env.resize(larger) }.map_err(|error| failed(&self.dir, error))?;
+        unsafe { open.env.resize(larger) }.map_err(|error| db_error(&self.dir, error))?;
         Ok(true)
     }
 
@@ -290,14 +290,9 @@ impl Lmdb {
 impl Backend for Lmdb {
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
         let (open, turn) = (self.held(), self.turns.read());
-        let txn = open.reader().map_err(|error| failed(&self.dir, error))?;
-        Ok(Box::new(Reading {
-            txn,
-            tables: open.tables,
-            dir: &self.dir,
-            _turn: Some(turn),
-            _open: Some(open),
-        }))
+        let txn = open.reader().map_err(|error| db_error(&self.dir, error))?;
+        let (tables, dir) = (open.tables, &self.dir);
+        Ok(Box::new(ReadTxn { txn, tables, dir, _turn: Some(turn), _open: Some(open) }))
     }
 
     fn is_read_only(&self) -> bool {
@@ -321,19 +316,16 @@ impl Backend for Lmdb {
     fn secure(&self) -> Result<(), StoreError> {
         self.allocate(&self.held())?;
         let Usage { used_bytes, capacity_bytes, .. } = self.usage()?;
-        if used_bytes + self.options.headroom_bytes > capacity_bytes {
-            Err(map_full(&self.dir))
-        } else {
-            Ok(())
-        }
+        let has_space = used_bytes + self.options.headroom_bytes <= capacity_bytes;
+        if has_space { Ok(()) } else { Err(map_full(&self.dir)) }
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {
         let (open, _turn) = (self.held(), self.turns.read());
-        let txn = open.reader().map_err(|error| failed(&self.dir, error))?;
+        let txn = open.reader().map_err(|error| db_error(&self.dir, error))?;
         let mut used_bytes = open.env.unnamed_database_stat().non_free_page_size() as u64;
         for table in &open.tables {
-            let stat = table.stat(&txn).map_err(|error| failed(&self.dir, error))?;
+            let stat = table.stat(&txn).map_err(|error| db_error(&self.dir, error))?;
             used_bytes += stat.non_free_page_size() as u64;
         }
         let file = open.data.metadata().map_err(|error| io_error(&self.dir, "cannot be asked", error))?;
@@ -395,7 +387,7 @@ fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutT
     unsafe { env.flags(flags | EnvFlags::NO_READ_AHEAD | EnvFlags::NO_LOCK) };
     // SAFETY: the file under the map is not changed by others: `LOCK` is held, the path is not opened twice in this
     // process either, and Solder itself changes the file through LMDB only. It is on a local disk (README).
-    unsafe { env.open(path) }.map_err(|error| failed(path, error))
+    unsafe { env.open(path) }.map_err(|error| db_error(path, error))
 }
 
 fn make_tables(env: &Env<WithoutTls>) -> heed::Result<Tables> {
@@ -462,7 +454,7 @@ fn is_eio(error: &std::io::Error) -> bool {
 }
 
 /// Converts an LMDB error into a `StoreError` that tells the operator what to do.
-fn failed(path: &Path, error: heed::Error) -> StoreError {
+fn db_error(path: &Path, error: heed::Error) -> StoreError {
     let dir = path.display();
     match error {
         heed::Error::Mdb(MdbError::MapFull) => map_full(path),
@@ -483,7 +475,7 @@ fn failed(path: &Path, error: heed::Error) -> StoreError {
     }
 }
 
-struct Reading<'a> {
+struct ReadTxn<'a> {
     /// Holds its own reference to the environment, so it does not borrow from `_open`.
     txn: RoTxn<'static, WithoutTls>,
     tables: Tables,
@@ -494,7 +486,7 @@ struct Reading<'a> {
     _open: Option<Held<'a>>,
 }
 
-struct Writing<'a> {
+struct WriteTxn<'a> {
     txn: RwTxn<'a>,
     tables: &'a Tables,
     dir: &'a Path,
@@ -502,11 +494,11 @@ struct Writing<'a> {
     map_is_full: bool,
 }
 
-impl Writing<'_> {
+impl WriteTxn<'_> {
     fn done<T>(&mut self, done: heed::Result<T>) -> Result<(), StoreError> {
         done.map(|_| ()).map_err(|error| {
             self.map_is_full = is_map_full(&error);
-            failed(self.dir, error)
+            db_error(self.dir, error)
         })
     }
 }
@@ -529,7 +521,7 @@ macro_rules! snapshot {
     ($view:ident) => {
         impl Snapshot for $view<'_> {
             fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
-                self.tables[table as usize].get(&self.txn, key).map_err(|error| failed(self.dir, error))
+                self.tables[table as usize].get(&self.txn, key).map_err(|error| db_error(self.dir, error))
             }
 
             fn seek(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
@@ -539,18 +531,18 @@ macro_rules! snapshot {
                 } else {
                     table.get_greater_than_or_equal_to(&self.txn, key)
                 };
-                row.map_err(|error| failed(self.dir, error))
+                row.map_err(|error| db_error(self.dir, error))
             }
 
             fn seek_before(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
                 self.tables[table as usize]
                     .get_lower_than(&self.txn, key)
-                    .map_err(|error| failed(self.dir, error))
+                    .map_err(|error| db_error(self.dir, error))
             }
 
             fn pages(&self, table: Table) -> Result<u64, StoreError> {
                 let stat =
-                    self.tables[table as usize].stat(&self.txn).map_err(|error| failed(self.dir, error))?;
+                    self.tables[table as usize].stat(&self.txn).map_err(|error| db_error(self.dir, error))?;
                 Ok((stat.branch_pages + stat.leaf_pages + stat.overflow_pages) as u64)
             }
 
@@ -560,17 +552,17 @@ macro_rules! snapshot {
                 let bounds = (from, Bound::Unbounded);
                 let rows = self.tables[table as usize]
                     .range(&self.txn, &bounds)
-                    .map_err(|error| failed(self.dir, error))?;
-                Ok(Box::new(rows.map(move |row| row.map_err(|error| failed(self.dir, error)))))
+                    .map_err(|error| db_error(self.dir, error))?;
+                Ok(Box::new(rows.map(move |row| row.map_err(|error| db_error(self.dir, error)))))
             }
         }
     };
 }
 
-snapshot!(Reading);
-snapshot!(Writing);
+snapshot!(ReadTxn);
+snapshot!(WriteTxn);
 
-impl Transaction for Writing<'_> {
+impl Transaction for WriteTxn<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let done = self.tables[table as usize].put(&mut self.txn, key, value);
         self.done(done)
