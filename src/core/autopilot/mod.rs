@@ -1,12 +1,12 @@
 //! Autopilot decides which members are voters. The leader runs it regularly and proposes the change that it advises.
 //!
 //! ```text
-//!   what the leader sees --Sighting--> Autopilot --Member--> plan --Step--> one change of the members, or none
-//!   of each member                     adds for how long     '---- why --> a sentence about each, for users
+//!   Observation of each member --> Autopilot --MemberState--> Planner --> one membership change, or none
+//!                                  adds durations                '------> the reason for each role, for users
 //! ```
 //!
 //! - The number of voters should be odd. One extra voter tolerates no more failures: a quorum of 2 is 2, and of 4 is 3.
-//!   So learners are promoted in pairs, one after the other, once both are eligible (*fit*). The number stays even only
+//!   So learners are promoted in pairs, one after the other, once both are eligible. The number stays even only
 //!   while there is no alternative.
 //! - To replace a voter that has been unreachable for long, autopilot first demotes it and then promotes a learner. The
 //!   demotion shrinks the quorum, so a promotion that goes wrong does no harm.

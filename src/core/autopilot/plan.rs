@@ -54,8 +54,8 @@ impl<'a> Plan<'a> {
         self.wanted() > self.voters().count() || self.dead().next().is_some()
     }
 
-    /// The fit learners, best first: those that reach the other members, then those that have the CA key, then those that have
-    /// been fit for longest.
+    /// The eligible learners, best first: those that reach the other members, then those that have the CA key, then
+    /// those that have been eligible for longest.
     fn preferred(&self) -> Vec<&'a Member> {
         let mut fit: Vec<&Member> = self.fit().collect();
         fit.sort_by_key(|member| {
@@ -118,7 +118,7 @@ impl<'a> Plan<'a> {
         self.voters().filter(|member| self.is_dead(member))
     }
 
-    /// How many members should vote, given those that are alive or fit.
+    /// How many members should vote, given those that are alive or eligible.
     pub(super) fn wanted(&self) -> usize {
         let alive = self.voters().count() - self.dead().count();
         odd(self.voters_max().min(alive + self.fit().count()))

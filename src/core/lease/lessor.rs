@@ -32,8 +32,10 @@ struct Lease {
     recorded_s: Option<i64>,
     /// When the lease expires, by this leader's measure.
     ends: Duration,
-    /// Its entries in `expiring` and `recording`.
+    /// Its entry in `expiry_queue`: `expires_at`, or the time to retry a rejected revocation. `None` while a revocation
+    /// is pending, and on a follower.
     expires: Option<Duration>,
+    /// Its entry in `checkpoint_queue`, if a checkpoint is scheduled.
     records: Option<Duration>,
     /// The number of proposed checkpoints that are neither applied nor rejected yet.
     records_under_way: u32,
@@ -70,7 +72,7 @@ impl Lessor {
         self.options.ttl_min_s = ttl_min_s;
     }
 
-    /// Replaces all leases: id, full TTL, and recorded remaining time. Afterwards the member does not lead.
+    /// Replaces all leases: id, full TTL, and checkpointed remaining time. Afterwards the member does not lead.
     pub fn restore(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64, Option<i64>)>) {
         self.demote();
         self.leases.clear();
@@ -103,6 +105,7 @@ impl Lessor {
         }
     }
 
+    /// Updates the leases after a command was applied. Every member calls this, leader or not.
     pub fn applied(&mut self, change: &Change, now: Duration) {
         match change {
             Change::Granted { id, ttl_s } => self.granted(*id, *ttl_s, now),
@@ -140,7 +143,7 @@ impl Lessor {
         }
     }
 
-    /// Sets the remaining time of a lease.
+    /// Starts or restarts the timer of a lease with this much time left, and schedules its next checkpoint.
     fn count(&mut self, id: LeaseId, left_s: i64, now: Duration) {
         let ends = now + seconds(left_s);
         let lease = self.leases.get_mut(&id).expect("a lease that is there");
@@ -157,6 +160,7 @@ impl Lessor {
         self.recording.shift(id, std::mem::replace(&mut lease.records, due), due);
     }
 
+    /// Renews a lease for its full TTL. Only the leader can.
     pub fn keep_alive(&mut self, id: LeaseId, now: Duration) -> Renewal {
         let Some(term) = self.leads else { return Renewal::NotLeading };
         let Some(lease) = self.leases.get_mut(&id) else { return Renewal::Unknown };
@@ -174,8 +178,8 @@ impl Lessor {
         Renewal::Record(ttl_s, Command::LeaseCheckpoint { leases: vec![full], only_in: Some(term) })
     }
 
-    /// The commands to propose now. Each is proposed only once, unless `refused` reports that it failed. A proposal with an
-    /// unknown outcome is either in the log, or its term is over.
+    /// The commands to propose now. Each is proposed only once, unless `on_rejected` reports that it failed. A proposal
+    /// with an unknown outcome is either in the log, or its term is over.
     pub fn due(&mut self, now: Duration) -> Vec<Command> {
         let Some(term) = self.leads else { return Vec::new() };
         let mut commands = self.due_revokes(term, now);
@@ -183,6 +187,7 @@ impl Lessor {
         commands
     }
 
+    /// Revokes the expired leases, as far as the rate limit allows.
     fn due_revokes(&mut self, term: Term, now: Duration) -> Vec<Command> {
         if now >= self.interval_start + PACE {
             (self.interval_start, self.interval_revokes) = (now, 0);
@@ -198,6 +203,7 @@ impl Lessor {
         ended.into_iter().map(|id| Command::LeaseRevoke { id, only_in: Some(term) }).collect()
     }
 
+    /// Once one checkpoint is due, checkpoints all leases that are due within the checkpoint window.
     fn due_records(&mut self, term: Term, now: Duration) -> Vec<Command> {
         if self.recording.first().is_none_or(|(due, _)| due > now) {
             return Vec::new();
@@ -237,6 +243,7 @@ impl Lessor {
         self.expiring.shift(id, None, lease.expires);
     }
 
+    /// Schedules a rejected checkpoint again, unless the lease was renewed since or is being revoked.
     fn not_recorded(&mut self, record: &LeaseRemaining, again: Duration) {
         let Some(lease) = self.leases.get_mut(&record.id) else { return };
         lease.records_under_way = lease.records_under_way.saturating_sub(1);

@@ -4,8 +4,8 @@
 //! ```text
 //!   leader                                              the peer
 //!   Ready::catch_up ---> [transfer of the store] ---> begin_catch_up
-//!   keep_tail_for         ...                           votes by its log, answers heartbeats; applies nothing,
-//!   catch_up_ended        ... at S                      rejects Appends, does not stand for election, serves no reads
+//!   pin_log_for           ...                           votes by its log, answers heartbeats; applies nothing,
+//!   catch_up_ended        ... at S                      rejects Appends, does not campaign, serves no reads
 //!     probes it  <---------------------------------  finish_catch_up(S)
 //! ```
 //!

@@ -165,7 +165,7 @@ impl Node {
     }
 
     /// Sends a pre-vote request to a member with a shorter log, if this node could be elected. That member may be
-    /// waiting for this node to campaign, and the request keeps it waiting (see `storage`).
+    /// waiting for this node to campaign, and the request keeps it waiting (see `rollback`).
     fn offer_to(&mut self, waiting: NodeId) {
         if !self.hears_leader() && self.may_stand() {
             self.ask_early(waiting);

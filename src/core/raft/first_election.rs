@@ -14,7 +14,7 @@ use solder_base::types::NodeId;
 
 use super::{Node, quorum};
 
-/// The voters that are connected. `None`: a member has led or stood for election since the start.
+/// The voters that are connected. `None`: a member has led or campaigned since the start.
 pub(super) type Met = Option<BTreeSet<NodeId>>;
 
 impl Node {
@@ -31,7 +31,7 @@ impl Node {
         self.stand_soon_if_met();
     }
 
-    /// Prepares to stand for election if a majority is connected and has no leader yet.
+    /// Schedules an early campaign if a majority is connected and has no leader yet.
     pub(super) fn stand_soon_if_met(&mut self) {
         let (own, voters) = (self.options.id, &self.members.latest().voters);
         let Some(met) = &self.met else { return };

@@ -215,7 +215,8 @@ impl Node {
         if prev == NO_ROOM && !catching_up {
             return self.hears_of_room(from, false);
         }
-        let Some(peer) = self.peer(from) else { return };
+        let Some(peer) = self.state.peer_mut(from) else { return };
+        peer.heard();
         peer.is_old |= prev == INDEX_MAX;
         if !catching_up {
             let lost = peer.rejected(prev, hint, &self.log);

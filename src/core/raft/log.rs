@@ -3,13 +3,13 @@
 //! ```text
 //!   before |   kept for peers  |  handed out, not  | committed, not  |  not committed |
 //!    @     |   (limited)       |  applied yet      | handed out yet  |                |
-//!          '- first            '- applied          '- given          '- commit        '- last
+//!          '- first            '- applied          '- applying       '- commit        '- last
 //!
-//!          |     on this board's disk     |  in tickets under way  |  not handed out   |
+//!          |     on this board's disk     |  in pending writes     |  not handed out   |
 //!                                         '- durable               '- written          '- last
 //! ```
 //!
-//! - `before <= applied <= given <= commit <= last` and `durable <= written <= last`.
+//! - `before <= applied <= applying <= commit <= last` and `durable <= written <= last`.
 //! - Nothing at or below `commit` is ever replaced.
 //! - An entry leaves memory only when it is applied, and durable on this board.
 //! - Each entry between `durable` and `written` belongs to the last write that contained it. A write is forgotten once

@@ -49,7 +49,7 @@ pub enum Message {
     /// The Append after `prev` does not match. `hint` is the last entry up to `prev` that may match.
     ///
     /// With `catching_up`, the sender cannot use Appends until it has received the store. With `prev` 0 and without
-    /// `catching_up`, the message means that the sender's disk is nearly full (see `room`).
+    /// `catching_up`, the message means that the sender's disk is nearly full (see `disk_space`).
     AppendRejected {
         prev: Index,
         hint: EntryId,

@@ -17,8 +17,8 @@
 //! | `reads`, `membership`, `transfer` | linearizable reads; membership changes; leadership transfer |
 //! | `catch_up` | peers that need a copy of the store (Raft's snapshot) |
 //! | `proposals` | detection of duplicate proposals |
-//! | `storage` | members whose storage was rolled back |
-//! | `room` | members with a full disk |
+//! | `rollback` | members whose storage was rolled back |
+//! | `disk_space` | members with a full disk |
 //! | `relay` | learners that receive entries from a member other than the leader |
 //! | `outbox`, `ready`, `message`, `options` | the node's output, messages and configuration |
 //!

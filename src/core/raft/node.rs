@@ -45,7 +45,7 @@ pub struct Node {
     pub(super) met: Met,
     /// Pre-votes rejected because the candidate's log was shorter, since a leader was last heard from.
     pub(super) rejected_candidates: u32,
-    /// Tells whether the disk still holds everything that this board has promised. See `storage`.
+    /// Tells whether the disk still holds everything that this board has promised. See `rollback`.
     pub(super) storage: Storage,
     pub(super) found: Found,
     /// The highest commit index that a leader has reported. A candidate with a shorter log could only be elected if the
@@ -59,7 +59,7 @@ pub struct Node {
     pub(super) catching_up: bool,
     /// Why this board would accept no proposals now, if it led.
     pub(super) closed: Option<Refusal>,
-    /// This board's disk is nearly full: see `room`.
+    /// This board's disk is nearly full: see `disk_space`.
     pub(super) full: Option<Full>,
     /// Two samples of the applied index, taken one election timeout apart, and the ticks since the newer one. The older
     /// sample comes first and is between one and two timeouts old.

@@ -1,7 +1,7 @@
 //! The leader's replication state and flow control for one peer.
 //!
 //! ```text
-//!              accepted                     too old, or the peer says so
+//!              accepted                     log trimmed, or the peer asks
 //!   Probe  ----------------->  Replicate  --------------------------------.
 //!     ^  ^                         |                                      v
 //!     |  '----- rejected ----------'              Probe --------------> CatchUp
@@ -68,9 +68,9 @@ pub(super) struct Progress {
     seems_short: bool,
     /// The index that the peer had acknowledged before it reconnected. Cleared when it acknowledges that index again.
     before: Index,
-    /// The peer's storage was rolled back, so it neither votes nor acknowledges entries (see `storage`).
+    /// The peer's storage was rolled back, so it neither votes nor acknowledges entries (see `rollback`).
     pub(super) is_old: bool,
-    /// The peer's disk is nearly full. If `is_spared` is also set, the leader sends it no entries (see `room`).
+    /// The peer's disk is nearly full. If `is_spared` is also set, the leader sends it no entries (see `disk_space`).
     pub(super) is_full: bool,
     pub(super) is_spared: bool,
 }
@@ -144,16 +144,18 @@ impl Progress {
     pub(super) fn wants_append(&self, log: &Log, window_bytes: u64) -> bool {
         match self.stage {
             Stage::CatchUp => false,
-            // A spared peer only gets empty probes, which tell it which of its entries are committed.
+            // A paused peer only gets empty probes, which tell it which of its entries are committed.
             _ if self.is_spared => {
                 self.stage == Stage::Probe && !self.is_waiting && self.next > log.before().index
             }
             Stage::Probe => !self.is_waiting,
-            Stage::Replicate => self.is_due || (self.has_room(window_bytes) && self.next <= log.last().index),
+            Stage::Replicate => {
+                self.is_due || (self.has_window(window_bytes) && self.next <= log.last().index)
+            }
         }
     }
 
-    fn has_room(&self, window_bytes: u64) -> bool {
+    fn has_window(&self, window_bytes: u64) -> bool {
         self.in_flight.is_empty() || self.in_flight_bytes < window_bytes
     }
 
@@ -163,8 +165,9 @@ impl Progress {
             return None;
         }
         let prev = EntryId { index: self.next.prev(), term: log.term_at(self.next.prev())? };
-        let has_room = !self.is_spared && (self.stage == Stage::Probe || self.has_room(options.window_bytes));
-        let entries = if has_room { log.slice(self.next, options.append_bytes_max) } else { Vec::new() };
+        let may_send =
+            !self.is_spared && (self.stage == Stage::Probe || self.has_window(options.window_bytes));
+        let entries = if may_send { log.slice(self.next, options.append_bytes_max) } else { Vec::new() };
         let last = entries.last().map_or(prev.index, |entry| entry.id.index);
         if self.stage == Stage::Probe {
             self.is_waiting = true;

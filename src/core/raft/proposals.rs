@@ -1,11 +1,11 @@
 //! Detects duplicate forwarded proposals, so that a leader accepts each at most once in its term.
 //!
-//! Each member numbers its proposals. The upper half of the number is random and identifies one run of the process (a
-//! *life*). The lower half is a counter. For each life, this module keeps the highest count and a bitmap of the counts
+//! Each member numbers its proposals. The upper half of the number is random and identifies one *run* of the process.
+//! The lower half is a counter. For each run, this module keeps the highest count and a bitmap of the counts
 //! just below it. Older counts are treated as duplicates.
 //!
 //! ```text
-//!   number:   | life, 32 bits | count, 32 bits |
+//!   number:   | run,  32 bits | count, 32 bits |
 //!   window:   .. seen or too old | 1024 bits: seen or not | newest
 //! ```
 //!
@@ -18,18 +18,18 @@ use std::collections::{BTreeMap, VecDeque};
 
 use solder_base::types::{NodeId, ProposalId};
 
-/// How many lives of a member are remembered, at 150 bytes each. A late message from a forgotten life would be accepted
+/// How many runs of a member are remembered, at 150 bytes each. A late message from a forgotten run would be accepted
 /// as new, but no member restarts eight times while one of its messages is in flight.
 const LIVES_MAX: usize = 8;
 
-/// How many proposals of one life may arrive out of order and still be told apart.
+/// How many proposals of one run may arrive out of order and still be told apart.
 const WINDOW: u32 = 1024;
 const WORDS: usize = (WINDOW / 64) as usize;
 
 /// The proposals seen in this term. The number of members limits its size.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
-    /// For each member, its lives in the order in which they were first seen.
+    /// For each member, its runs in the order in which they were first seen.
     lives: BTreeMap<NodeId, VecDeque<(u32, Window)>>,
 }
 

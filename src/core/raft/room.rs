@@ -1,24 +1,25 @@
 //! Handles members whose disk is nearly full. While a quorum of the voters has free space, the cluster continues
-//! without them, as if they were offline. A member that the leader sends no entries for this reason is *spared*.
+//! without them, as if they were offline. A member that the leader sends no entries for this reason is *paused*.
 //!
 //! ```text
 //!   member with a full disk                         leader
-//!      "disk full", after each heartbeat  ------->  sends it heartbeats, and no entries: it is spared
+//!      "disk full", after each heartbeat  ------->  sends it heartbeats, and no entries: it is paused
 //!      HeartbeatAck with `has_room`       ------->  sends it what it lacks
 //! ```
 //!
-//! A spared member keeps the space that it has reserved for deletes and compactions. If the voters with free space are
+//! A paused member keeps the space that it has reserved for deletes and compactions. If the voters with free space are
 //! not a quorum, the leader sends entries to all voters. It then lists the full ones in [`Node::overfilled`], and the
 //! caller makes the cluster reject puts.
 //!
-//! The leader keeps its log for a spared voter, up to `lag_bytes_max`. A voter that is further behind needs a copy of the store, for which
-//! it may have no space. If the quorum depends on such a voter, the leader rejects all proposals instead of letting them time out.
+//! The leader keeps its log for a paused voter, up to `lag_bytes_max`. A voter that is further behind needs a copy of
+//! the store, for which it may have no space. If the quorum depends on such a voter, the leader rejects all proposals
+//! instead of letting them time out.
 //!
 //! A leader whose own disk is nearly full transfers leadership, if other voters with free space form a quorum (see
 //! `transfer`).
 //!
-//! A leader that runs an older version ignores the message and keeps sending entries. The member with the full disk
-//! then lists itself as overfilled.
+//! A leader that runs version 0.1 ignores the message and keeps sending entries. The member with the full disk
+//! then lists itself in [`Node::overfilled`].
 
 use solder_base::types::{EntryId, Index, NodeId};
 
@@ -89,7 +90,7 @@ impl Node {
         self.state.peer(peer).is_some_and(|progress| progress.is_spared)
     }
 
-    /// Leader: decides which peers are spared.
+    /// Leader: decides which peers are paused.
     pub(super) fn weigh_room(&mut self) {
         let (own, own_room) = (self.options.id, self.full.is_none());
         let patience_ticks = self.options.election_ticks.saturating_mul(2);

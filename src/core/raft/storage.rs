@@ -1,62 +1,62 @@
 //! Detects storage that was rolled back: a restored SD card image, a card that acknowledges writes it never made, or a
-//! RAM overlay. The code calls such storage *old*.
+//! RAM overlay.
 //!
-//! A member with old storage has forgotten votes and entries that others rely on. If it voted, it could elect two
-//! leaders in one term, or a leader that lacks committed entries. So it must detect the rollback, and must not count
-//! towards a quorum until it has recovered everything.
+//! A member with rolled-back storage has forgotten votes and entries that others rely on. If it voted, it could elect
+//! two leaders in one term, or a leader that lacks committed entries. So it must detect the rollback, and must not
+//! count towards a quorum until it has recovered everything.
 //!
 //! ```text
-//!                 all voters have greeted, or one election timeout
-//!   Unchecked ---------------------------------------------------------> Sound
-//!       '------ a greeting names a promise that is not on this disk ---.   |
+//!                 handshakes from all voters, or one election timeout
+//!   Unchecked ---------------------------------------------------------> Trusted
+//!       '------ a handshake names a promise that is not on this disk --.   |
 //!                                                                      v   v
-//!                   its log again has all that was committed by then   Old
-//!               Sound <------------------------------------------------'
+//!                   its log again has all that was committed by then   RolledBack
+//!             Trusted <------------------------------------------------'
 //! ```
 //!
-//! **Detection.** Each peer keeps a [`Memory`] of each member and sends it in the greeting (the handshake) of every
+//! **Detection.** Each peer keeps a [`Memory`] of each member and sends it in the handshake of every
 //! connection. It holds the member's newest known start, the highest term in which the member made a promise, and the
 //! highest index that the member acknowledged in that term. A *promise* is a message that is sent only after a sync: a
 //! vote, a vote request or an Append acknowledgement. All of this was durable, so storage that lacks it was rolled
 //! back. Storage with a higher term than the promise is newer than the promise.
 //!
 //! A log can be long enough and still lack the acknowledged entry, because it ends with uncommitted entries of an
-//! earlier term. So the greeting also says whether the entry is from the term of the promise. If it is, the log must
+//! earlier term. So the handshake also says whether the entry is from the term of the promise. If it is, the log must
 //! end in that term. If it is not, such a log may be the result of an ordinary restart. Nothing is at risk then,
 //! because a leader commits only by counting entries of its own term (Raft thesis 3.6.2).
 //!
-//! **Unchecked.** Until the greetings have arrived, for at most one election timeout, a member takes no part in Raft.
+//! **Unchecked.** Until the handshakes have arrived, for at most one election timeout, a member takes no part in Raft.
 //! It holds back its response to vote requests. It answers heartbeats with round 0, which shows that it is running but
 //! confirms nothing.
 //!
-//! **Old.** The member neither votes nor campaigns. It acknowledges nothing until it has confirmed the leader, which it
-//! does by requesting a read index. The leader responds once a quorum has answered a round of heartbeats that began
-//! after the request. This member answers no heartbeats, so that quorum excludes it, and overlaps with every quorum
-//! that this member was ever part of. Hence no later leader was elected before the request, and the leader has every
-//! committed entry.
+//! **Rolled back.** The member neither votes nor campaigns. It acknowledges nothing until it has confirmed the leader,
+//! which it does by requesting a read index. The leader responds once a quorum has answered a round of heartbeats that
+//! began after the request. This member answers no heartbeats, so that quorum excludes it, and overlaps with every
+//! quorum that this member was ever part of. Hence no later leader was elected before the request, and the leader has
+//! every committed entry.
 //!
 //! From then on the member follows the leader as a new member would, and its acknowledgements count. It votes again
 //! once its log has every entry that was committed when the leader was confirmed. It also needs every entry that it had
 //! acknowledged to that same leader, which may still rely on the acknowledgement.
 //!
 //! **Two voters.** Every quorum contains both, so the other voter has every committed entry and will not vote for a
-//! shorter log. Old storage is harmless then, and the member keeps voting. Its own log may predate the demotion of
-//! other voters, so it takes the number of voters from the greeting with the newest log. If that number changes later,
-//! the peer sends an update. While a voter is known to be old, the leader treats it as unreachable, so that no healthy
-//! voter is demoted while the old one remains.
+//! shorter log. A rollback is harmless then, and the member keeps voting. Its own log may predate the demotion of
+//! other voters, so it takes the number of voters from the handshake with the newest log. If that number changes later,
+//! the peer sends an update. While a voter is known to be rolled back, the leader treats it as unreachable, so that no
+//! healthy voter is demoted while the rolled-back voter remains.
 //!
-//! **A single voter** has no other voter to recover entries from. It waits for the greetings of its learners instead.
+//! **A single voter** has no other voter to recover entries from. It waits for the handshakes of its learners instead.
 //! If a learner has a longer log, the voter does not become leader, or steps down, and an operator must decide.
 //!
 //! **A leader's own writes.** A leader counts its own disk towards a quorum without sending a message, so no peer
 //! remembers a promise. Suppose that it restarts in the term in which it led, without some of its last entries. The
 //! cause may be an ordinary power cut before a sync, or a rollback that lost committed entries. In both cases a running
 //! voter has those entries. So for [`JUST_BACK`] election timeouts after a start, a member votes only for the longest
-//! log among the voters that have sent a greeting.
+//! log among the voters that have sent a handshake.
 //!
 //! ```text
-//!   the member that is back        a voter with a longer log
-//!      greetings          <---->   it may still take the other one for its leader, for as long as its own timeout says
+//!   the restarted member           a voter with a longer log
+//!      handshakes         <---->   it may still take the other one for its leader, for as long as its own timeout says
 //!      PreVoteRequest      ---->   "no leader asks for votes": it will stand for election
 //!      keeps waiting      <----    PreVoteRequest, immediately
 //! ```
@@ -68,19 +68,19 @@
 //! that only these two members had are lost.
 //!
 //! **Forgotten votes.** A candidate that has restarted no longer knows who voted for it, but its disk has the term. So
-//! the greeting includes the last term in which the sender may have been a candidate. A restarted member casts no new
+//! the handshake includes the last term in which the sender may have been a candidate. A restarted member casts no new
 //! vote in that term or an earlier one. Otherwise the term could get a second leader, with different entries under the
 //! same IDs.
 //!
 //! **A `Memory` is not persisted.** If all voters restart, none remembers another, and only the last two rules apply.
-//! Writes can then be lost if one voter has old storage and the only voter that has them starts after the period above.
-//! The member table could record each member's newest start, but each start would then cost a write on every SD card.
-//! Also, if two of three boards had a RAM overlay, both would stay old after each power cut until an operator stepped
-//! in. As it is, the longest log is elected.
+//! Writes can then be lost if one voter has rolled-back storage and the only voter that has them starts after the
+//! period above. The member table could record each member's newest start, but each start would then cost a write on
+//! every SD card. Also, if two of three boards had a RAM overlay, both would stay rolled back after each power cut
+//! until an operator stepped in. As it is, the longest log is elected.
 //!
-//! **On disk**, an old member records a vote for [`OLD`], an ID that no member has, in each of its terms. This needs no
-//! extra record, survives a restart, and is readable by older versions. When the member recovers, it records its vote
-//! in that term for the current leader, since it may have voted for that leader before.
+//! **On disk**, a rolled-back member records a vote for [`OLD`], an ID that no member has, in each of its terms. This
+//! needs no extra record, survives a restart, and is readable by version 0.1. When the member recovers, it records its
+//! vote in that term for the current leader, since it may have voted for that leader before.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,7 +94,7 @@ use super::{
     node::{INDEX_MAX, State, TERM_MAX},
 };
 
-/// The vote that marks old storage. A random or hashed 64-bit member ID has this value about once in 10^19.
+/// The vote that marks rolled-back storage. A random or hashed 64-bit member ID has this value about once in 10^19.
 const OLD: NodeId = NodeId(u64::MAX);
 
 /// The most vote requests held back while the storage is unchecked. This is far more than there are voters.
@@ -103,12 +103,12 @@ const CANDIDATES_MAX: usize = 32;
 /// For this many election timeouts after a start, votes go to the longest log only.
 const JUST_BACK: u32 = 5;
 
-/// An older version's leader keeps probing the same index if an acknowledged entry was lost (newer versions probe
-/// further back). After this many identical probes, the member asks for the store.
+/// A leader of the first 0.1.0 (commit 952b495) keeps probing the same index if an acknowledged entry was lost
+/// (later versions probe further back). After this many identical probes, the member asks for the store.
 const ASKED_AGAIN_MAX: u32 = 4;
 
 /// What a member remembers about a peer, plus some of its own state. It is sent when the two connect, and again when
-/// `is_of_two` or `is_old` changes.
+/// `is_one_of_two` or `is_rolled_back` changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
     /// The newest start of the other member that was known before this connection.
@@ -123,13 +123,15 @@ pub struct Memory {
     pub is_of_two: bool,
     /// The sender's own storage was rolled back, so it does not vote.
     pub is_old: bool,
-    /// The sender's version supports `relay`. Only greetings carry it.
+    /// The sender's version supports `relay`. Only handshakes carry it.
     #[serde(skip)]
     pub relays: bool,
-    /// The entry at `index` is from `term`, not from an earlier term. Only greetings carry it, and older versions never set it.
+    /// The entry at `index` is from `term`, not from an earlier term. Only handshakes carry it.
+    /// Version 0.1 and the first 0.2.0 (commit 968a6e39) never set it.
     #[serde(skip)]
     pub is_entry_of_term: bool,
-    /// The sender's [`Node::last_candidacy`]. Only greetings carry it, and older versions never set it.
+    /// The sender's [`Node::last_candidacy`]. Only handshakes carry it.
+    /// Version 0.1 and the first 0.2.0 (commit 968a6e39) never set it.
     #[serde(skip)]
     pub last_candidacy: Term,
 }
@@ -168,7 +170,8 @@ impl Memory {
 
     /// Returns whether a log that ends at `last`, in the term of the promise, lacks the accepted entry.
     fn exceeds(&self, last: EntryId, bugs: Bugs) -> bool {
-        // Older versions do not send the flag. The end of their log gives the answer if the member had accepted all of it.
+        // Version 0.1 and the first 0.2.0 do not send the flag.
+        // The end of their log gives the answer if the member had accepted all of it.
         let has_accepted_all = self.last.term == self.term && self.last.index <= self.index;
         let is_of_term = (self.is_entry_of_term || has_accepted_all) && !bugs.has(Bug::CommitUnmatched);
         self.index > last.index || is_of_term && last.term < self.term
@@ -189,7 +192,7 @@ pub(super) struct Unchecked {
     greeted: BTreeSet<NodeId>,
     /// The latest vote request from each candidate. They are processed when the check ends.
     candidates: BTreeMap<NodeId, Envelope>,
-    /// The highest `last_candidacy` in the greetings.
+    /// The highest `last_candidacy` in the handshakes.
     last_candidacy: Term,
 }
 
@@ -206,7 +209,7 @@ pub(super) struct Old {
     is_fed: bool,
 }
 
-/// The state of the disk at startup or at the last recovery, and what the other members reported in their greetings.
+/// The state of the disk at startup or at the last recovery, and what the other members reported in their handshakes.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     pub(super) starts: Starts,
@@ -216,7 +219,7 @@ pub(super) struct Found {
     pub(super) last: EntryId,
     /// Ticks since the start, or since a candidate with the longest log last asked for a vote.
     pub(super) ticks: u32,
-    /// The ends of other members' logs when they greeted.
+    /// The ends of other members' logs in their handshakes.
     pub(super) lasts: BTreeMap<NodeId, EntryId>,
     /// The members that reported this member as one of exactly two voters.
     pub(super) takes_for_one_of_two: BTreeSet<NodeId>,
@@ -234,7 +237,7 @@ impl Found {
     }
 }
 
-/// The members whose greetings are awaited at startup: the other voters, or the learners of a single voter.
+/// The members whose handshakes are awaited at startup: the other voters, or the learners of a single voter.
 pub(super) fn awaited(membership: &Membership, own: NodeId) -> impl Iterator<Item = NodeId> {
     let is_alone = membership.voters.iter().eq([&own]);
     membership.members().filter(move |id| *id != own && (is_alone || membership.voters.contains(id)))
@@ -261,14 +264,14 @@ impl Storage {
         Storage::Unchecked(Unchecked { left_ticks: ticks, ..Unchecked::default() })
     }
 
-    /// The initial vote of a new term: `OLD` if the storage is old, otherwise none.
+    /// The initial vote of a new term: `OLD` if the storage is rolled back, otherwise none.
     pub(super) fn no_vote(&self) -> Option<NodeId> {
         matches!(self, Storage::Old(_)).then_some(OLD)
     }
 }
 
 impl Node {
-    /// Handles the greeting of peer `by`, which says what the peer remembers about this member.
+    /// Handles the handshake of peer `by`, which says what the peer remembers about this member.
     pub fn greeted(&mut self, by: NodeId, memory: Memory) {
         self.relay_greeted(by, memory.relays);
         let memory = if self.options.bugs.has(Bug::OldVotes) { Memory::NONE } else { memory };
@@ -309,7 +312,7 @@ impl Node {
     }
 
     /// The entry that a candidate's log must reach, in addition to this member's last entry. Shortly after a start, it
-    /// is the end of the longest log that a voter reported in its greeting.
+    /// is the end of the longest log that a voter reported in its handshake.
     pub(super) fn longest_known(&self) -> EntryId {
         let voters = self.found.lasts.iter().filter(|(id, _)| self.members.is_voter(**id));
         let longest = voters.map(|(_, last)| *last).max();
@@ -409,8 +412,8 @@ impl Node {
         }
     }
 
-    /// Leaves the old state if a later greeting shows that there are only two voters. This member may already have
-    /// voted in the current term, so it votes only from the next term on.
+    /// Leaves the rolled-back state if a later handshake shows that there are only two voters. This member may already
+    /// have voted in the current term, so it votes only from the next term on.
     fn vote_again_if_one_of_two(&mut self, by: NodeId) {
         if matches!(self.storage, Storage::Old(_)) && self.is_one_of_two() {
             self.out.notices.push(Notice::StorageIsOld { by, last: self.log.last(), votes: true });
@@ -458,7 +461,7 @@ impl Node {
         matches!(self.storage, Storage::Sound)
     }
 
-    /// Returns whether this member's storage is old, or would count as old after a restart.
+    /// Returns whether this member's storage is rolled back, or would count as such after a restart.
     pub fn is_old(&self) -> bool {
         matches!(self.storage, Storage::Old(_)) || self.writes.possible_votes().any(|vote| vote == Some(OLD))
     }
@@ -468,12 +471,12 @@ impl Node {
         &self.found.old
     }
 
-    /// The ends of other members' logs when they greeted.
+    /// The ends of other members' logs in their handshakes.
     pub fn greeted_lasts(&self) -> impl Iterator<Item = (NodeId, EntryId)> {
         self.found.lasts.iter().map(|(id, last)| (*id, *last))
     }
 
-    /// Returns whether this member may follow its leader. With old storage, the leader must be confirmed first.
+    /// Returns whether this member may follow its leader. With rolled-back storage, the leader must be confirmed first.
     pub fn believes_leader(&self) -> bool {
         match &self.storage {
             Storage::Unchecked(_) => false,
@@ -511,7 +514,7 @@ impl Node {
         }
     }
 
-    /// Returns whether a message from the leader may be processed. If the storage is old and the leader is not
+    /// Returns whether a message from the leader may be processed. If the storage is rolled back and the leader is not
     /// confirmed yet, requests a read index from it.
     pub(super) fn may_follow(&mut self, leader: NodeId) -> bool {
         if self.believes_leader() {
@@ -561,7 +564,7 @@ impl Node {
         }
     }
 
-    /// Leaves the old state once all lost entries are durable again.
+    /// Leaves the rolled-back state once all lost entries are durable again.
     pub(super) fn recover_if_whole(&mut self) {
         let Storage::Old(Old { until: Some(until), .. }) = self.storage else { return };
         if self.catching_up || self.matched_index() < until || self.log.durable() < until {
@@ -581,7 +584,7 @@ impl Node {
         let asked = (leader, self.hard_state.term, prev);
         let times = if self.asked_in_vain.0 == asked { self.asked_in_vain.1 + 1 } else { 1 };
         self.asked_in_vain = (asked, times);
-        // Duplicated messages may look the same, so this does not prove that the storage is old.
+        // Duplicated messages may look the same, so this does not prove that the storage is rolled back.
         times.is_multiple_of(ASKED_AGAIN_MAX)
     }
 }

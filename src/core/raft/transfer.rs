@@ -3,8 +3,8 @@
 //! one election timeout.
 //!
 //! A leader also transfers leadership automatically, so that one full disk does not stop all writes. It does so when it
-//! has had no space for proposals for an election timeout (`Node::close`), or when its disk is nearly full (`room`).
-//! There are two conditions:
+//! has had no space for proposals for an election timeout (`Node::close`), or when its disk is nearly full
+//! (`disk_space`). There are two conditions:
 //! - The target has reported free space for an election timeout. Otherwise two boards that are occasionally short of
 //!   space would pass leadership back and forth.
 //! - There is a quorum without this board, since its disk may be unable to store even a vote.
@@ -22,7 +22,7 @@ use super::{
 pub(super) struct Transfer {
     pub(super) to: NodeId,
     elapsed_ticks: u32,
-    /// The target was told to stand for election.
+    /// The target was told to campaign.
     is_told: bool,
 }
 

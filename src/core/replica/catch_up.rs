@@ -22,7 +22,7 @@
 //!   received. So no tombstone can vanish between a put that was sent and the cursor.
 //! - The sender sends only applied state. That state is committed, whichever member is the leader now.
 //! - The receiver's store runs one job at a time, and no other job starts meanwhile.
-//! - Each side holds at most one piece in memory.
+//! - Each side holds at most one chunk in memory.
 //!
 //! This module does no I/O. The store operations are in `jobs`.
 
@@ -64,7 +64,7 @@ enum Stage {
     Offered { base: TransferBase },
     /// The store is reading what comes after the cursor.
     Reading(KeyRev),
-    /// The piece after the cursor was sent, or the store had nothing to send yet.
+    /// The chunk after the cursor was sent, or the store had nothing to send yet.
     Sent(KeyRev),
 }
 
@@ -123,7 +123,7 @@ impl Sender {
         }
     }
 
-    /// Repeats the last message when no answer has come. A piece is read again rather than kept in memory.
+    /// Repeats the last message when no answer has come. A chunk is read again rather than kept in memory.
     fn repeat(&mut self, peer: NodeId, effects: &mut Vec<Effect>) {
         let Some(transfer) = self.transfers.get_mut(&peer) else { return };
         let session = transfer.session;

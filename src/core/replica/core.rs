@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Messages that depend on a write are sent only after the WAL has reported its ticket.
-//! - Every request is answered exactly once, as soon as its outcome is certain (see `waiting`).
+//! - Every request is answered exactly once, as soon as its outcome is certain (see `requests`).
 
 use std::collections::VecDeque;
 
@@ -29,9 +29,9 @@ pub struct Options {
     /// The most requests from this board's clients at a time, about 150 bytes each. Further ones are answered "too many
     /// requests".
     pub requests_max: usize,
-    /// The most members that are brought up to date at a time: each has a piece of the store in memory.
+    /// The most members that are brought up to date at a time: each has a chunk of the store in memory.
     pub transfers_max: usize,
-    /// The size of one piece of a transfer. Both sides hold one in memory.
+    /// The size of one chunk of a transfer. Both sides hold one in memory.
     pub transfer_piece_bytes: u64,
     /// A sender repeats its last message after this time without an answer.
     pub transfer_resend_ticks: u64,

@@ -61,6 +61,6 @@ pub enum TransferJob {
     Close { peer: NodeId },
     /// Receiver: mark the store as catching up, durably. Wipe it if `base` makes its content useless.
     Begin { session: Session, base: TransferBase },
-    /// Receiver: store a piece, durably. A piece with a tail completes the transfer.
+    /// Receiver: store a chunk, durably. A chunk with a tail completes the transfer.
     Store { session: Session, piece: Box<Piece> },
 }

@@ -137,9 +137,9 @@ impl PeerMessage {
 pub enum TransferMessage {
     /// Sender: how far its store has applied entries and removed compacted records. It can bring the receiver there, or further.
     Offer { base: TransferBase },
-    /// Receiver: everything up to `after` is durable, so send the next piece. `committed` is known to be committed.
+    /// Receiver: everything up to `after` is durable, so send the next chunk. `committed` is known to be committed.
     Want { after: KeyRev, committed: EntryId },
-    /// Sender: the records after the slice's cursor. The last piece has the tail.
+    /// Sender: the records after the slice's cursor. The last chunk has the tail.
     Slice(Box<Piece>),
     /// Receiver: the transfer is complete.
     Done,
@@ -147,11 +147,11 @@ pub enum TransferMessage {
     Decline { committed: EntryId },
 }
 
-/// One piece of a transfer.
+/// One chunk of a transfer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Piece {
     pub slice: TransferSlice,
-    /// Present in the last piece: the small tables, read in the same instant as the slice.
+    /// Present in the last chunk: the small tables, read in the same instant as the slice.
     pub tail: Option<TransferTail>,
 }
 
@@ -163,7 +163,7 @@ pub enum TransferDone {
         session: Session,
         base: TransferBase,
     },
-    /// `piece` is `None` if this store is still behind the receiver's cursor. The sender retries later.
+    /// `chunk` is `None` if this store is still behind the receiver's cursor. The sender retries later.
     Read {
         peer: NodeId,
         session: Session,

@@ -33,7 +33,7 @@ pub fn needs_quiet(job: &TransferJob) -> bool {
     }
 }
 
-/// Runs one job of a transfer, with pieces of at most `piece_bytes`. Returns `None` if there is nothing to report. If
+/// Runs one job of a transfer, with chunks of at most `chunk_bytes`. Returns `None` if there is nothing to report. If
 /// `needs_quiet(&job)` is true, no flush may be in progress.
 pub fn transfer(
     store: &mut Store,

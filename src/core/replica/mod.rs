@@ -6,16 +6,16 @@
 //!   peers ----------+    +-----------+   +----> Append    wal: write and sync, then Event::Persisted
 //!   clients --------+--> |  Replica  | --+----> Apply     store: in memory, then Event::Applied
 //!   wal, store -----+    | raft core |   +----> Transfer  store: catching up, then Event::Transfer
-//!                        +-----------+   +----> Answer    to a client
+//!                        +-----------+   +----> Respond   to a client
 //! ```
 //!
 //! - `event`, `effect`: the inputs and outputs. A log of them is a flight recorder, and events from a seeded generator
 //!   make a simulation.
 //! - `core`: passes events to Raft, and turns its `Ready` into effects in the required order.
-//! - `waiting`: pending client requests and their deadlines.
+//! - `requests`: pending client requests and their deadlines.
 //! - `catch_up`: sends the leader's store to a member that is too far behind for the log.
 //! - `jobs`: the store operations behind `Effect::Apply` and `Effect::Transfer`.
-//! - `marks`: decides when to write the commit index to the WAL.
+//! - `commit_marks`: decides when to write the commit index to the WAL.
 //! - `boot`: reconciles the WAL and the store after a restart.
 //!
 //! The caller owns all sockets, files, clocks and threads. It passes events in and performs the effects. Effects of one

@@ -46,8 +46,8 @@ pub enum Reply {
     Conditions(String),
 }
 
-/// The `number` of an unsolicited `Reply::Roles`. Older versions ignore it, like any reply that they are not waiting
-/// for. The content depends on the direction:
+/// The `number` of an unsolicited `Reply::Roles`. The first 0.1.0 (commit 952b495) ignores it,
+/// like any reply that it is not waiting for. The content depends on the direction:
 ///
 /// - To the leader: the members that the sender cannot reach, each with the reason.
 /// - From the leader: the members that the receiver must try to reach, because it may vote with them soon.

@@ -1,8 +1,8 @@
-//! Batches the linearizable reads of this board's clients. At most one read index request (a `Question`) is in flight
+//! Batches the linearizable reads of this board's clients. At most one read index request is in flight
 //! to the leader, however many reads are waiting.
 //!
 //! ```text
-//!   arrive --> next --ask--> out --confirmed or refused--> all of them answered
+//!   arrive --> queued --> in flight --confirmed or refused--> all of them answered
 //! ```
 //!
 //! A request covers only reads that arrived before it was first sent. It can be retried after a loss: it writes

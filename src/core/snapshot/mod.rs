@@ -1,7 +1,7 @@
 //! Snapshots: saves the content of a store to a file, and restores it. The format is the same on every board.
 //!
 //! ```text
-//!   store --begin, next_piece--> stream .. sha256 = file --verify--> summary
+//!   store --begin, next_chunk--> stream .. sha256 = file --verify--> summary
 //!                                                     \--restore--> data directory
 //!   data directory --save_offline--> file
 //!
@@ -28,7 +28,7 @@
 //!
 //! - A snapshot is exactly the state as of one applied entry, whatever is written and compacted while it is read.
 //! - The padding matches etcd's snapshots, because etcd's tools look for a sha256 only in a file of such a length.
-//!   Snapshots from older versions have no padding.
+//!   Snapshots from version 0.1 have no padding.
 //! - The stream has everything except the sha256, which the sender appends, as in etcd. So the received bytes form a
 //!   complete file that can be verified on its own.
 //! - Writers and readers hold at most one block in memory, and the leases.

@@ -160,7 +160,7 @@ impl Reader {
         let mut rest = Vec::new();
         let read = self.file.by_ref().take((padding + SHA_BYTES) as u64 + 1).read_to_end(&mut rest);
         read.map_err(|error| SnapshotError::io(&self.path, "cannot be read", error))?;
-        // Older versions write no padding. If the rest is exactly as long as a sha256, there is none to skip.
+        // Version 0.1 writes no padding. If the rest is exactly as long as a sha256, there is none to skip.
         if rest.len() != SHA_BYTES && rest.len() >= padding && rest[..padding].iter().all(|&byte| byte == 0) {
             self.sha.update(&rest[..padding]);
             self.offset += padding as u64;

@@ -286,7 +286,7 @@ fn fill_store(
                 true
             }
             Block::Records(records) if replaces_own => filling.records_of_clients(records)?,
-            Block::Records(records) => filling.records(records)?,
+            Block::Records(records) => filling.add_records(records)?,
         };
         if !kept {
             return Err(reader.broken("no store has such records"));
@@ -337,11 +337,11 @@ impl Filling {
     fn records_of_clients(&mut self, records: Vec<RevRecord>) -> Result<bool, SnapshotError> {
         let (own, others): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| is_private(&record.key));
         self.left_out.extend(own.iter().map(|record| record.lease));
-        self.records(others)
+        self.add_records(others)
     }
 
     /// Adds records to the store. Returns false if they are invalid.
-    fn records(&mut self, records: Vec<RevRecord>) -> Result<bool, SnapshotError> {
+    fn add_records(&mut self, records: Vec<RevRecord>) -> Result<bool, SnapshotError> {
         for record in records {
             self.waiting_bytes += record.weight_bytes();
             self.waiting.push(record);
@@ -402,7 +402,7 @@ impl Filling {
             tombstone: false,
         };
         let records = (0..).zip(&own.rows).map(record).collect();
-        Ok(self.records(records)?.then_some(revision))
+        Ok(self.add_records(records)?.then_some(revision))
     }
 
     fn tail(&mut self, head: &Head, options: &RestoreOptions, revision: Revision) -> TransferTail {

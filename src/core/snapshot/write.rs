@@ -1,11 +1,11 @@
-//! Produces the snapshot stream in pieces, while the store continues to accept writes.
+//! Produces the snapshot stream in chunks, while the store continues to accept writes.
 
 use solder_base::types::{Revision, is_private};
 
 use super::format::{Counts, Encoder, Head, Kind};
 use crate::store::{ExportCursor, ReadError, SliceLimits, Store, TransferTail};
 
-/// The most rows that one piece looks at: a few milliseconds, because puts wait meanwhile.
+/// The most rows that one chunk looks at: a few milliseconds, because puts wait meanwhile.
 const ROWS_PER_PIECE: u32 = 512;
 
 /// The position in a stream.
@@ -82,7 +82,7 @@ pub fn estimate_bytes(store: &Store) -> u64 {
     store.in_use_bytes()
 }
 
-/// Returns the next piece, of at most `bytes_max`. A piece can be empty if many records are compacted. Returns `None`
+/// Returns the next chunk, of at most `bytes_max`. A chunk can be empty if many records are compacted. Returns `None`
 /// when the stream is complete. To make a file, the caller must append the sha256.
 ///
 /// Errors: `Compacted` if the revision was not pinned; `NotReady` while catching up. After an error the cursor cannot be used any

@@ -1,4 +1,5 @@
-//! Cleans up after an interrupted flush, which leaves rows in the database that are newer than its recorded state.
+//! Cleans up after an interrupted flush, which leaves *orphans*: rows that are newer than the database's recorded
+//! state.
 //!
 //! ```text
 //!   state as of entry 700 | rows of 701 .. 900, flushed so far, not all of them

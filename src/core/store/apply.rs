@@ -6,7 +6,7 @@
 //!
 //! - A command can only be rejected before its first change.
 //! - Every row change goes through `Apply::set_near`, which adds it to the state hash.
-//! - A command may pause between two changes (see `unfinished`). When it resumes, it skips the changes already made.
+//! - A command may pause between two changes (see `partial_apply`). When it resumes, it skips the changes already made.
 //! - Later operations of a command see its earlier changes, because they read at `here()`.
 
 use crc32fast::Hasher;

@@ -1,8 +1,8 @@
 //! The interface between the store and its database: ordered tables of bytes, consistent snapshots, and one synced
 //! write transaction at a time.
 //!
-//! There are two implementations: LMDB (`lmdb`), and an in-memory database for tests (`tests/support/twin.rs`). A
-//! backend does not interpret the bytes that it stores.
+//! There are two implementations: LMDB (`lmdb`), and an in-memory database for tests (`tests/support/sim_backend.rs`).
+//! A backend does not interpret the bytes that it stores.
 
 use solder_base::types::{KeyRev, Revision};
 

@@ -3,7 +3,7 @@
 //! The small tables are read when the export starts. Records written after that have later revisions and are skipped.
 //! Compacted records are skipped too, even if they are still in the database. As a result:
 //!
-//! - The export does not depend on how far removal has progressed.
+//! - The export does not depend on how far GC has progressed.
 //! - An exported put never lacks the tombstone that deletes it.
 //! - Boards with the same state produce the same export.
 //!

@@ -1,9 +1,9 @@
-//! Flushing: writes the oldest sealed layer to the database, and runs one slice of `removal`.
+//! Flushing: writes the oldest sealed layer to the database, and runs one slice of garbage collection (`gc`).
 //!
 //! ```text
 //!   start_flush --FlushJob--> run, on another thread --FlushReport or error--> finish_flush
 //!
-//!   transactions:  records ..  versions, by key ..  the last versions, all other tables, the state, removal
+//!   transactions:  records ..  versions, by key ..  the last versions, all other tables, the state, GC
 //! ```
 //!
 //! - One large layer writes fewer bytes than many small layers, because nearby changes share a page.
@@ -11,8 +11,8 @@
 //!   free for the WAL between transactions.
 //! - A layer is only written once this board's WAL has all its entries, so the database is never ahead of the WAL.
 //! - The layer stays readable until `finish_flush`. Readers find its rows in the layer, in the database, or in both.
-//! - A failed job leaves the state unchanged, but may leave rows that are newer than the state (see `ahead`). The next
-//!   job repeats the work.
+//! - A failed job leaves the state unchanged, but may leave rows that are newer than the state (see `orphans`). The
+//!   next job repeats the work.
 
 use std::{iter::Peekable, sync::Arc};
 
@@ -27,7 +27,7 @@ use super::{
     versions::Adding,
 };
 
-/// Removal may use `1 / REMOVAL_SHARE` of the page budget if the flush also writes a layer, and otherwise all of it.
+/// GC may use `1 / REMOVAL_SHARE` of the page budget if the flush also writes a layer, and otherwise all of it.
 const REMOVAL_SHARE: u32 = 8;
 
 /// One flush. It can be sent to the flush thread.
@@ -244,7 +244,8 @@ impl Store {
         revision.0 <= 0 || self.progress.has_passed(revision)
     }
 
-    /// Returns whether further flushes would advance removal. They would not if it has finished or has reached a pin.
+    /// Returns whether further flushes would advance garbage collection. They would not if it has finished or has
+    /// reached a pin.
     pub fn is_removing(&self) -> bool {
         let is_unflushed =
             self.flushed.as_ref().is_some_and(|flushed| flushed.state.compacted < self.compacted());

@@ -1,6 +1,6 @@
 //! Hashes all readable records up to a revision.
 //!
-//! Boards with the same compacted revision get the same hash, regardless of their page size and of how far removal has
+//! Boards with the same compacted revision get the same hash, regardless of their page size and of how far GC has
 //! progressed. Compacted records are skipped even if they are still in the database.
 
 use crc32fast::Hasher;

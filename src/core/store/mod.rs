@@ -12,13 +12,13 @@
 //!
 //! - Applying an entry never waits for a sync. The WAL keeps the pending entries until the database has them.
 //! - A flush is a series of synced transactions. The last one stores the applied index and term, and deletes some
-//!   compacted records (see `removal`).
+//!   compacted records (see `gc`).
 //! - The database holds the state as of one applied entry. An interrupted flush may leave newer rows, which reads never
-//!   return (see `ahead`).
+//!   return (see `orphans`).
 //! - The same entries produce the same state on every board, no matter when a board flushes, removes compacted records,
 //!   pauses or restarts.
 //! - Pending data is bounded, however much one entry changes. A large entry is applied in parts, and readers only see
-//!   its changes after the last part (see `unfinished`).
+//!   its changes after the last part (see `partial_apply`).
 //! - Large responses are never built in full. They are read in bounded slices, all at the same position in history.
 //!
 //! A board that is too far behind to catch up from the Raft log copies the store from another board. `transfer`
@@ -56,8 +56,8 @@ mod tally;
 mod transfer;
 // Compiled here because unit tests of both packages use it.
 #[cfg(feature = "testing")]
-#[path = "../../../tests/support/twin.rs"]
-mod twin;
+#[path = "../../../tests/support/sim_backend.rs"]
+mod sim_backend;
 mod txn;
 mod unfinished;
 mod versions;
@@ -81,9 +81,9 @@ pub use range::{RangeCursor, RangeDone, RangeSlice, SliceLimits};
 pub use receive::{ReceiveEnd, ReceiveMark};
 pub use record::{Lease, Record, Records, RevRecord};
 pub use removal::{PinId, TransferId};
-pub use transfer::{TransferBase, TransferSlice, TransferTail};
 #[cfg(feature = "testing")]
-pub use twin::{Fault, Twin};
+pub use sim_backend::{Fault, Twin};
+pub use transfer::{TransferBase, TransferSlice, TransferTail};
 
 use self::{
     ahead::Ahead,

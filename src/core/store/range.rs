@@ -1,7 +1,7 @@
 //! etcd's range reads, executed in bounded slices.
 //!
 //! A range is read at a fixed position in history, so concurrent writes and compactions do not affect it. A slow reader
-//! must pin its revision, or it gets `Compacted` once removal reaches that revision. A cursor tracks the progress, and
+//! must pin its revision, or it gets `Compacted` once GC reaches that revision. A cursor tracks the progress, and
 //! at most one slice of rows is in memory.
 //!
 //! A single key needs one lookup. A range in ascending or descending key order needs one walk, which collects rows up
@@ -215,7 +215,7 @@ impl Stretch {
         Stretch { is_whole: tally.is_boundary(&from), from, end, keys_max }
     }
 
-    /// Returns the end of the stretch if the walk has reached it at key `prefix`, having counted `count` keys.
+    /// Returns the end of the segment if the walk has reached it at key `prefix`, having counted `count` keys.
     fn stop(&self, prefix: &[u8], count: u32) -> Option<Vec<u8>> {
         match prefix {
             _ if prefix >= &self.end[..] => Some(self.end.clone()),
@@ -366,7 +366,7 @@ impl Slice<'_> {
     }
 
     /// Counts keys from the start of `bounds` using only the caches. Returns the end position and the count. The result
-    /// covers either whole stretches, or the part of one stretch whose rows are cached.
+    /// covers either whole segments, or the part of one segment whose rows are cached.
     fn counted(&self, bounds: &Bounds) -> Option<(Vec<u8>, u64)> {
         let Learned { tally, hot, .. } = self.learned.as_deref()?;
         let (from, until) = (bounds.from(), bounds.until());

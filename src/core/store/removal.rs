@@ -1,14 +1,13 @@
-//! Removal: the garbage collection that deletes compacted versions from the database. It runs in slices, as part of
-//! flushes.
+//! Garbage collection (GC): deletes compacted versions from the database. It runs in slices, as part of flushes.
 //!
-//! A compaction at revision C takes effect for readers immediately. Removal later deletes what has become unreachable.
+//! A compaction at revision C takes effect for readers immediately. GC later deletes what has become unreachable.
 //! It walks `revs` in ascending order up to C. For each record, it deletes the older versions of the same key, which no
 //! read can return any more. If the record is a tombstone, it deletes the record too.
 //!
 //! The changes of revision C itself are kept, including tombstones, because the history from C on must show all of C.
 //! The next compaction's walk starts at C again and handles them.
 //!
-//! - Removal only starts once the database has everything up to the target revision, and the compaction itself.
+//! - GC only starts once the database has everything up to the target revision, and the compaction itself.
 //! - The walk never passes a pin, which is either a revision being read or the cursor of a transfer. If a tombstone
 //!   were removed between two slices of a transfer, the receiver would keep the deleted put.
 
@@ -28,10 +27,10 @@ const RECORDS_PER_SLICE: u32 = 4096;
 /// Deleting a version modifies about this many pages: its leaves in `revs` and `keys`, and their parents.
 const PAGES_PER_DELETE: u32 = 3;
 
-/// The progress of removal. Kept in `meta`.
+/// The progress of GC. Kept in `meta`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
-    /// Removal is complete for all earlier records. This board has removed no tombstone at or after this position.
+    /// GC is complete for all earlier records. This board has removed no tombstone at or after this position.
     pub(super) done: KeyRev,
     /// Tombstones before this position may be missing. It is only after `done` if this board received its records from
     /// a board that had removed them.
@@ -68,7 +67,7 @@ pub struct PinId(u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransferId(pub u64);
 
-/// The revisions and transfer cursors that removal must not pass.
+/// The revisions and transfer cursors that GC must not pass.
 #[derive(Debug, Default)]
 pub(super) struct Pins {
     last: u64,
@@ -102,7 +101,7 @@ impl Pins {
     }
 }
 
-/// One slice of removal.
+/// One slice of GC.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     from: Progress,

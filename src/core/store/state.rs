@@ -148,7 +148,8 @@ pub(super) fn put_layout(txn: &mut dyn Transaction, usage: &Usage) -> Result<(),
     put(txn, "layout", &layout)
 }
 
-/// Updates the stored format version. Call this before writing any row that older versions could not read.
+/// Updates the stored format version. Call this before writing any row that a reader of format 1 (the first 0.1.0,
+/// commit 952b495) could not read.
 pub(super) fn raise_format(txn: &mut dyn Transaction) -> Result<(), StoreError> {
     match get::<Layout>(txn, "layout")? {
         Some(layout) if layout.format < FORMAT => put(txn, "layout", &Layout { format: FORMAT, ..layout }),

@@ -1,4 +1,4 @@
-//! Caches key counts per segment (*stretch*) of the key space, so that counting a range need not scan all of it.
+//! Caches key counts per segment of the key space, so that counting a range need not scan all of it.
 //!
 //! ```text
 //!   boundaries:   ""        b07        b13               n22          END
@@ -10,7 +10,7 @@
 //! Every etcd range response includes the total number of keys, regardless of the limit. etcd gets it from an in-memory
 //! index of all keys. This cache is about a thousandth of that size.
 //!
-//! A stretch is scanned the first time it is counted, and applied changes then keep its count up to date. All counts
+//! A segment is scanned the first time it is counted, and applied changes then keep its count up to date. All counts
 //! are exact for the current revision. Reads of older revisions scan the range.
 //!
 //! The cache stores no keys except the boundaries, and does not survive a restart.
@@ -19,7 +19,7 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use super::format;
 
-/// The initial number of keys per stretch, which is also how many keys must be scanned at each end of a range. The
+/// The initial number of keys per segment, which is also how many keys must be scanned at each end of a range. The
 /// stride doubles whenever the boundaries exceed `BYTES_MAX`.
 const STRIDE: u32 = 32;
 
@@ -31,7 +31,7 @@ const BYTES_MAX: usize = 384 << 10;
 const OVERHEAD_BYTES: usize = 80;
 
 pub(super) struct Tally {
-    /// The start of each stretch (a prefix in `keys`), and its key count if known. One stretch always starts at "".
+    /// The start of each segment (a prefix in `keys`), and its key count if known. One segment always starts at "".
     stretches: BTreeMap<Box<[u8]>, Option<u32>>,
     bytes: usize,
     stride: u32,
@@ -45,13 +45,13 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// While counting a stretch of unknown size, a walk sets a boundary after this many keys.
+    /// While counting a segment of unknown size, a walk sets a boundary after this many keys.
     pub(super) fn stride(&self) -> u32 {
         self.stride
     }
 
-    /// Sums the consecutive counted stretches that start at `from` and end at or before `until`. Returns their end and
-    /// their total count, or `None` if there is no such stretch.
+    /// Sums the consecutive counted segments that start at `from` and end at or before `until`. Returns their end and
+    /// their total count, or `None` if there is no such segment.
     pub(super) fn known(&self, from: &[u8], until: &[u8]) -> Option<(&[u8], u64)> {
         let bounds = (Bound::Included(from), Bound::Unbounded);
         let mut stretches = self.stretches.range::<[u8], _>(bounds);
@@ -70,7 +70,7 @@ impl Tally {
         Some((end?, keys))
     }
 
-    /// Returns whether the stretch that contains `at` has a known count. Such a stretch should not be split.
+    /// Returns whether the segment that contains `at` has a known count. Such a segment should not be split.
     pub(super) fn is_known_around(&self, at: &[u8]) -> bool {
         let bounds = (Bound::Unbounded, Bound::Included(at));
         self.stretches.range::<[u8], _>(bounds).next_back().is_some_and(|(_, count)| count.is_some())
@@ -85,13 +85,13 @@ impl Tally {
         self.stretches.range::<[u8], _>(bounds).next().map_or(&format::END, |(start, _)| start)
     }
 
-    /// Sets the number of keys of the stretch that begins at the boundary `from`.
+    /// Sets the number of keys of the segment that begins at the boundary `from`.
     pub(super) fn learn(&mut self, from: &[u8], count: u32) {
         let stretch = self.stretches.get_mut(from).expect("only stretches are learned");
         *stretch = Some(count);
     }
 
-    /// Adds a boundary. The counts of both resulting stretches are unknown.
+    /// Adds a boundary. The counts of both resulting segments are unknown.
     pub(super) fn split(&mut self, at: &[u8]) {
         self.bytes += at.len() + OVERHEAD_BYTES;
         if self.bytes > BYTES_MAX {
@@ -108,7 +108,7 @@ impl Tally {
     pub(super) fn created(&mut self, prefix: &[u8]) {
         let widest = self.stride.saturating_mul(4);
         if let Some((_, stretch @ Some(_))) = self.around(prefix) {
-            // Forget the count of a stretch that has grown too long, so that the next read recounts and splits it.
+            // Forget the count of a segment that has grown too long, so that the next read recounts and splits it.
             *stretch = stretch.map(|count| count + 1).filter(|&count| count <= widest);
         }
     }

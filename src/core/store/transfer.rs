@@ -14,7 +14,7 @@
 //! incremental transfer is the starting cursor. A full transfer starts at the beginning of history.
 //!
 //! Invariant: the sender removes no tombstone after the cursor, because the tombstone may delete a put that the
-//! receiver has. Removal therefore never passes the cursor of an active transfer. If removal has already passed the
+//! receiver has. GC therefore never passes the cursor of an active transfer. If GC has already passed the
 //! receiver's cursor, the receiver starts from the beginning.
 
 use serde::{Deserialize, Serialize};
@@ -24,10 +24,10 @@ use solder_base::types::{
 
 use super::{Job, Lease, RevRecord, Store, StoreError, Table, format, removal::TransferId};
 
-/// How far removal has progressed on the sender. The receiver uses it to decide whether it can keep its records.
+/// How far GC has progressed on the sender. The receiver uses it to decide whether it can keep its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferBase {
-    /// Removal is complete for all records before this position.
+    /// GC is complete for all records before this position.
     pub done: KeyRev,
     /// No tombstone at or after this position has been removed.
     pub reach: KeyRev,
@@ -96,7 +96,7 @@ impl TransferTail {
 }
 
 impl Store {
-    /// Starts a transfer, and returns the base to send to the receiver. Removal pauses until `move_transfer` is called.
+    /// Starts a transfer, and returns the base to send to the receiver. GC pauses until `move_transfer` is called.
     /// Returns `None` if a flush is removing records right now. In that case, retry after the flush.
     pub fn pin_transfer(&mut self, id: TransferId) -> Option<TransferBase> {
         if self.job == Some(Job::Flush { removes: true }) {
@@ -110,7 +110,7 @@ impl Store {
         TransferBase { done: self.progress.done, reach: self.progress.reach, applied: self.applied() }
     }
 
-    /// Lets removal advance to `cursor`, up to which the receiver has stored everything. The cursor never moves back.
+    /// Lets GC advance to `cursor`, up to which the receiver has stored everything. The cursor never moves back.
     pub fn move_transfer(&mut self, id: TransferId, cursor: KeyRev) {
         self.pins.move_transfer(id, cursor);
     }

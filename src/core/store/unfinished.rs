@@ -4,7 +4,7 @@
 //! ```text
 //!   apply(entry) -> Paused -> flush -> apply(the same entry) -> Paused -> .. -> Done
 //!
-//!   layers, database:   the state BEFORE the command | rows of its revision so far | Unfinished
+//!   layers, database:   the state BEFORE the command | rows of its revision so far | PartialApply
 //! ```
 //!
 //! Until the command is done, readers see the store as it was before. Reads never go past the state's revision, and

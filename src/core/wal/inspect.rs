@@ -150,7 +150,7 @@ impl Inspector<'_> {
         let mut mark: Option<Batch> = None;
         loop {
             let found = self.next(disk, &mut cursor, next);
-            // Older versions wrote an unsynced commit mark where the next batch would go. If the real batch has since
+            // Version 0.1 wrote an unsynced commit mark where the next batch would go. If the real batch has since
             // overwritten the mark, discard what was read after it and read again from there.
             if let Some(mark) = mark.take() {
                 let mut again = cursor.clone();

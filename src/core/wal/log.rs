@@ -3,7 +3,7 @@
 //! ```text
 //!   write  -- packs records into batches, and starts the next segment when a batch does not fit
 //!   sync   -- makes the batches durable; required before the next write
-//!   release, secure_room -- recycle segments whose entries the store has flushed, and keep a spare one ready
+//!   release, ensure_spare -- recycle segments whose entries the store has flushed, and keep a spare one ready
 //! ```
 //!
 //! Invariants:
@@ -174,8 +174,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Writes an unsynced commit mark where the next batch will go. Older versions did this, and tests use it to check
-    /// that their WALs are still readable.
+    /// Writes an unsynced commit mark where the next batch will go. Version 0.1 did this, and tests use it to check
+    /// that its WALs are still readable.
     #[cfg(feature = "testing")]
     pub fn note(&mut self, committed: EntryId) -> Result<(), WalError> {
         self.alive()?;

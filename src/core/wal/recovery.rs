@@ -16,7 +16,7 @@ use super::{
     record::Records,
     replay::Replay,
     ring::{Live, Ring},
-    scan::{Batch, Cursor, Next, Torn},
+    scan::{Batch, Cursor, Next, TornBatch},
     survey::{Segment, Survey, read},
 };
 
@@ -74,8 +74,8 @@ pub struct RepairedHeader {
 }
 
 impl TornTail {
-    pub(super) fn new<D: Disk>(disk: &D, cursor: &Cursor<'_>, torn: &Torn) -> TornTail {
-        let Torn { payload_bytes, records } = *torn;
+    pub(super) fn new<D: Disk>(disk: &D, cursor: &Cursor<'_>, torn: &TornBatch) -> TornTail {
+        let TornBatch { payload_bytes, records } = *torn;
         let (file, offset, batch) = (disk.file(cursor.segment.slot), cursor.offset, cursor.number);
         TornTail { file, offset, batch, payload_bytes, records }
     }

@@ -52,12 +52,12 @@ pub(super) struct Ring {
     /// How many spare segments are kept.
     kept: usize,
     /// A slot that another thread is creating.
-    new: Option<Slot>,
+    creating: Option<Slot>,
 }
 
 impl Ring {
     pub(super) fn new(live: Vec<Live>, spares: Vec<(Slot, u64)>) -> Ring {
-        Ring { live: live.into(), spares: spares.into(), kept: SPARES_MIN, new: None }
+        Ring { live: live.into(), spares: spares.into(), kept: SPARES_MIN, creating: None }
     }
 
     /// The slot of the current segment.
@@ -125,13 +125,13 @@ impl Ring {
         segment_bytes: u32,
     ) -> Result<Option<NewSlot>, WalError> {
         self.remove_surplus(disk, segment_bytes)?;
-        if self.new.is_some() || self.ready(segment_bytes) > 0 {
+        if self.creating.is_some() || self.ready(segment_bytes) > 0 {
             return Ok(None);
         }
-        self.new = self.free_slot();
-        let started = self.new.and_then(|slot| disk.start(slot, segment_bytes.into()));
+        self.creating = self.free_slot();
+        let started = self.creating.and_then(|slot| disk.start(slot, segment_bytes.into()));
         if started.is_none() {
-            self.new = None;
+            self.creating = None;
             self.allocate(disk, segment_bytes)?;
         }
         Ok(started)
@@ -139,7 +139,7 @@ impl Ring {
 
     /// Records whether the other thread has created the slot.
     pub(super) fn made(&mut self, is_there: bool, segment_bytes: u32) {
-        if let Some(slot) = self.new.take()
+        if let Some(slot) = self.creating.take()
             && is_there
         {
             self.spares.push_front((slot, segment_bytes.into()));
@@ -179,7 +179,7 @@ impl Ring {
 
     fn holds(&self, slot: Slot) -> bool {
         let is_live = self.live.iter().any(|live| live.slot == slot);
-        is_live || self.spares.iter().any(|spare| spare.0 == slot) || self.new == Some(slot)
+        is_live || self.spares.iter().any(|spare| spare.0 == slot) || self.creating == Some(slot)
     }
 
     fn remove_oldest<D: Disk>(&mut self, disk: &mut D) -> Result<(), WalError> {

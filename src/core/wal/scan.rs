@@ -49,14 +49,14 @@ pub(super) struct Batch {
 pub(super) enum Next {
     Batch(Batch),
     /// An incomplete batch with the expected number.
-    Torn(Torn),
+    Torn(TornBatch),
     /// There is no trace of the expected batch.
     Nothing,
 }
 
 /// An incomplete batch. The fields are `None` if its header is lost, too.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Torn {
+pub(super) struct TornBatch {
     pub payload_bytes: Option<u32>,
     pub records: Option<u32>,
 }
@@ -105,10 +105,10 @@ impl<'a> Cursor<'a> {
         let begin = read(disk, self.segment.slot, self.offset, BATCH_HEADER_BYTES as u64)?;
         let Some(header) = BatchHeader::decode(&begin, seed).filter(|header| self.expects(header)) else {
             let remnant = is_remnant(&begin, self.segment.header.sequence, self.number);
-            let torn = Torn { payload_bytes: None, records: None };
+            let torn = TornBatch { payload_bytes: None, records: None };
             return Ok(if remnant { Next::Torn(torn) } else { Next::Nothing });
         };
-        let torn = Torn { payload_bytes: Some(header.payload_bytes), records: Some(header.records) };
+        let torn = TornBatch { payload_bytes: Some(header.payload_bytes), records: Some(header.records) };
         let bytes = BATCH_HEADER_BYTES as u64 + u64::from(header.payload_bytes);
         if bytes > room {
             return Ok(Next::Torn(torn));
@@ -154,7 +154,7 @@ impl<'a> Cursor<'a> {
     pub(super) fn judge_end<D: Disk>(&self, disk: &mut D, next: Option<&Segment>) -> Result<(), WalError> {
         let later = match next {
             Some(next) if next.header.first_batch == self.number => return Ok(()),
-            // An older version's unsynced commit mark shares its number with the next batch, which went to the next
+            // Version 0.1's unsynced commit mark shares its number with the next batch, which went to the next
             // segment.
             Some(next)
                 if self.is_behind_mark && next.header.first_batch.checked_add(1) == Some(self.number) =>

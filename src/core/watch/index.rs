@@ -9,7 +9,7 @@ use solder_base::types::{Bytes, KeyRange};
 
 use super::{ranges::Ranges, slab::Slab};
 
-/// Slab numbers of groups and of watchers.
+/// Slab keys of groups and of watchers.
 pub(super) type Group = u32;
 pub(super) type Number = u32;
 

@@ -1,5 +1,5 @@
 //! Pinned history: events that a watcher must still send because it was live or has started a message. The store keeps
-//! them readable after a compaction. In the code, such a watcher is `owed` its history and is one of the `creditors`.
+//! them readable after a compaction.
 //!
 //! ```text
 //!   store:  compacts, keeps all --applied--> hub --scan: knows of it, needs 7 and later--> keeps 7 and later
@@ -14,6 +14,7 @@ use solder_base::types::Revision;
 use super::{Event, Hub, index::Number};
 
 impl<E: Event> Hub<E> {
+    /// Makes the store keep the history that this watcher has yet to send.
     pub(super) fn owe(&mut self, number: Number) {
         let owed = &mut self.watchers[number].owed;
         self.creditors += usize::from(!std::mem::replace(owed, true));

@@ -4,10 +4,10 @@
 //! range in its subtree that ends last, so that a search can skip subtrees that end before the key:
 //!
 //! ```text
-//!                 [d, k) last: x
+//!                 [d, k) max_end: x
 //!                /              \
-//!      [a, c) last: x          [m, n)          the key "p" is looked for in [d, k) and left of it,
-//!            \                                 but not under [m, n): nothing there ends behind it
+//!      [a, c) max_end: x       [m, n)          the key "p" is looked for in [d, k) and left of it,
+//!            \                                 but not under [m, n): nothing there ends after it
 //!            [b, x)
 //! ```
 

@@ -3,11 +3,11 @@
 //! ```text
 //!            create                       publish: an event for it
 //!   behind ----------> live (nothing) ---------------------------> waiting in the window
-//!     ^  \  scanned: nothing for it ^                                  |    |
-//!     |   \-------------------------+----------------------------------/    |  the window cannot wait, or was cut
-//!     |    \ scanned                |             taken                      |
+//!     ^  \  scan has nothing for it ^                                  |    |
+//!     |   \-------------------------+----------------------------------/    |  the window is full, or lacks events
+//!     |    \ scan                   |             taken                      |
 //!     |     +-----> waiting in the slice                                     |
-//!     +---------------/ taken, or the slice cannot wait <--------------------+
+//!     +---------------/ taken, or the slice timed out <----------------------+
 //! ```
 
 use std::time::Duration;

@@ -21,7 +21,7 @@
 //! - Relaying does no recovery: on any problem the learner falls back to the leader. A source never sends the store,
 //!   and keeps no entries for a learner that is silent or far behind.
 //! - Relayed entries do not count towards a quorum, and all subscriptions end with the term.
-//! - Relay messages are sent only to members that announced support for them in their handshake.
+//! - Relay messages are sent only to members that announced support for them in their handshake. Version 0.1 does not.
 //!
 //! `tree` is the leader's side, `source` the source's, and `subscription` the learner's.
 

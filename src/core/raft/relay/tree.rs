@@ -1,10 +1,10 @@
 //! The leader's side of relaying: assigns a source to each learner.
 //!
 //! ```text
-//!   leader --+-- voter --+-- learner --+-- learner       the shallowest member with a free place is the next source
+//!   leader --+-- voter --+-- learner --+-- learner       the shallowest member with a free slot is the next source
 //!            '-- voter   '-- ..        '-- ..
 //!
-//!   Direct --up to date--> Offered --the source delivers--> Fed --any problem, or a promotion--> Direct
+//!   Direct --up to date--> Offered --the source delivers--> Relayed --any problem, or a promotion--> Direct
 //! ```
 //!
 //! A learner that is `Fed` is not in `Leader::peers`, so it adds no work to proposals or acknowledgements. A learner
@@ -185,12 +185,13 @@ impl Node {
         learner.earlier_commit = std::mem::replace(&mut learner.asked_commit, self.log.commit());
         learner.asked_tick = tree.now_tick;
         let message = Relay::Assign { number: learner.number, source: learner.feed.source() };
-        // The learner may have restarted with an older version.
+        // The learner may have restarted with version 0.1.
         if self.knows_relay(id) {
             self.relay(id, message);
         }
     }
 
+    /// Takes a learner back from its source, so that the leader sends it entries directly again.
     fn take_back(&mut self, id: NodeId, cause: Cause) {
         let State::Leader(leader) = &mut self.state else { return };
         let (now_tick, election_ticks) = (leader.tree.now_tick, self.options.election_ticks);
@@ -217,14 +218,14 @@ impl Node {
         self.assign(id, Some(Feed::Direct));
     }
 
-    /// Leader: takes a learner back from its source, because it must acknowledge entries directly to the leader before
+    /// Leader: recalls a learner from its source, because it must acknowledge entries directly to the leader before
     /// it can become a voter. Returns false if it has not had time to do so yet.
     pub(in crate::raft) fn prepare_promotion(&mut self, id: NodeId) -> bool {
         self.take_back(id, Cause::Promotion);
         self.keeps_up(id) || !self.has_just_returned(id)
     }
 
-    /// Returns whether the learner was taken back so recently that the leader may still be probing its log.
+    /// Returns whether the learner was recalled so recently that the leader may still be probing its log.
     fn has_just_returned(&self, id: NodeId) -> bool {
         let Some(Leader { tree, .. }) = self.leading() else { return false };
         let is_recent =
@@ -240,7 +241,7 @@ impl Node {
         }
     }
 
-    /// Handles a peer's handshake. The peer may have restarted and forgotten its source, so the leader takes it back.
+    /// Handles a peer's handshake. The peer may have restarted and forgotten its source, so the leader recalls it.
     pub(super) fn tree_greeted(&mut self, by: NodeId) {
         self.take_back(by, Cause::Moved);
         if let State::Leader(leader) = &mut self.state {
@@ -262,7 +263,7 @@ impl Node {
         let source = match learner.feed.source() {
             Some(source) if number == learner.number => source,
             Some(_) => return,
-            // The learner has missed that it was taken back.
+            // The learner has missed that it was recalled.
             None => {
                 let message = Relay::Assign { number: learner.number, source: None };
                 return self.relay(id, message);
@@ -318,7 +319,7 @@ impl Node {
         peers.filter(is_steady).map(|(id, _)| *id).collect()
     }
 
-    /// Asks learners for their positions. Takes back those that do not respond or whose source is no longer usable.
+    /// Asks learners for their positions. Recalls those that do not respond or whose source is no longer usable.
     fn check_learners(&mut self, now_tick: u64, steady: &BTreeSet<NodeId>) {
         let is_of_use = |id| {
             steady.contains(&id)
@@ -376,7 +377,7 @@ impl Node {
     }
 
     /// Returns the learners to assign now, each with its source. If there are none, it may instead return the deepest
-    /// learner with `None`, to take it back because a slot closer to the leader is free.
+    /// learner with `None`, to recall it because a slot closer to the leader is free.
     fn plan(&self, steady: &BTreeSet<NodeId>) -> Vec<(NodeId, Option<NodeId>)> {
         let Some(Leader { tree, .. }) = self.leading() else { return Vec::new() };
         let mut places = self.places(tree, steady);
@@ -399,7 +400,7 @@ impl Node {
                 steps.push((id, Some(places[at].id)));
             }
         }
-        // A learner that was just taken back may be about to fill the free slot.
+        // A learner that was just recalled may be about to fill the free slot.
         let is_calm = steps.is_empty() && !tree.learners.keys().any(|id| self.has_just_returned(*id));
         if let Some(deepest) = places.last().filter(|deepest| is_calm && deepest.depth > 1)
             && best(&places, deepest.id).is_some_and(|at| places[at].depth + 1 < deepest.depth)

@@ -12,7 +12,7 @@
 //! - Read transactions are not tied to threads (NOTLS), so any thread can open one.
 //! - Disk blocks are preallocated (`headroom_bytes`), so that a full disk is detected before a commit. During a commit,
 //!   LMDB would see a short write and report it as EIO.
-//! - LMDB's own locking is disabled (see `turns`). Older versions used it and left DIR/lock.mdb, which is deleted.
+//! - LMDB's own locking is disabled (see `txn_gate`). The first 0.1.0 used it and left DIR/lock.mdb, which is deleted.
 //! - On btrfs, copy-on-write is disabled for the file. Otherwise even deletes would fail on a full disk.
 //! - Kernel readahead is disabled, because lookups are scattered and memory is scarce.
 
@@ -145,7 +145,7 @@ impl Lmdb {
         made.map_err(|error| io_error(dir, "cannot be made", error))?;
         let lock = take_lock(dir)?;
         copy::remove(dir)?;
-        // Older versions left this file behind. Failing to delete it is harmless.
+        // The first 0.1.0 (commit 952b495) left this file behind. Failing to delete it is harmless.
         let _ = fs::remove_file(dir.join("lock.mdb"));
         overwrite_in_place(dir);
         // Values may be secrets, and older versions did not restrict the file permissions.

@@ -1,10 +1,10 @@
-//! The database's twin in memory, for tests: it keeps what was committed and loses everything else, and tests can make it full or
-//! broken.
+//! An in-memory database for tests. It keeps what was committed and loses everything else. Tests can make it report a
+//! full disk or an I/O error.
 //!
-//! A handle is cheap to clone, and all clones are one database. To simulate a crash, drop the store and open another one with a
-//! handle: commits are atomic, so exactly the committed data is left.
+//! A handle is cheap to clone, and all clones are one database. To simulate a crash, drop the store and open another
+//! one with a handle: commits are atomic, so exactly the committed data is left.
 //!
-//! `solder-core` compiles this file as `store::twin` when its `testing` feature is on.
+//! `solder-core` compiles this file as `store::sim_backend` when its `testing` feature is on.
 
 use std::{
     collections::BTreeMap,
@@ -58,13 +58,13 @@ impl Twin {
 
 impl Backend for Twin {
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
-        Ok(Box::new(View { inner: self.inner.read().expect("no panic while it is held") }))
+        Ok(Box::new(SimReadTxn { inner: self.inner.read().expect("no panic while it is held") }))
     }
 
     fn write(&self, work: &mut Work<'_>) -> Result<(), StoreError> {
         let mut inner = self.inner.write().expect("no panic while it is held");
         let fault = inner.fault;
-        let mut txn = Writing { tables: &mut inner.tables, undo: Vec::new() };
+        let mut txn = SimWriteTxn { tables: &mut inner.tables, undo: Vec::new() };
         let done = work(&mut txn).and_then(|()| fault.map_or(Ok(()), |fault| Err(fault.error())));
         if done.is_err() {
             txn.roll_back();
@@ -113,17 +113,17 @@ impl Fault {
     }
 }
 
-struct View<'a> {
+struct SimReadTxn<'a> {
     inner: RwLockReadGuard<'a, Inner>,
 }
 
-struct Writing<'a> {
+struct SimWriteTxn<'a> {
     tables: &'a mut Tables,
     /// The previous rows, to be restored from the end.
     undo: Vec<(Table, Vec<u8>, Option<Vec<u8>>)>,
 }
 
-impl Writing<'_> {
+impl SimWriteTxn<'_> {
     fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         let rows = &mut self.tables[table as usize];
         let before = match value {
@@ -148,13 +148,13 @@ trait HasTables {
     fn tables(&self) -> &Tables;
 }
 
-impl HasTables for View<'_> {
+impl HasTables for SimReadTxn<'_> {
     fn tables(&self) -> &Tables {
         &self.inner.tables
     }
 }
 
-impl HasTables for Writing<'_> {
+impl HasTables for SimWriteTxn<'_> {
     fn tables(&self) -> &Tables {
         self.tables
     }
@@ -195,10 +195,10 @@ macro_rules! snapshot {
     };
 }
 
-snapshot!(View);
-snapshot!(Writing);
+snapshot!(SimReadTxn);
+snapshot!(SimWriteTxn);
 
-impl Transaction for Writing<'_> {
+impl Transaction for SimWriteTxn<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.set(table, key, Some(value));
         Ok(())
