@@ -7,7 +7,7 @@ use solder_base::input;
 use solder_node::join::JoinUrl;
 
 use super::{
-    keys::{Fate, KEYS, Key},
+    keys::{Handling, KEYS, Key},
     role::Role,
 };
 
@@ -75,13 +75,13 @@ fn arg(key: &'static Key, name: &'static str) -> Arg {
     } else {
         arg.num_args(1)
     };
-    match &key.fate {
-        Fate::Used(used) if name == key.name => {
+    match &key.handling {
+        Handling::Supported(used) if name == key.name => {
             let help = match used.default {
                 "" => used.help.to_string(),
                 default => format!("{} [default: {default}]", used.help),
             };
-            arg.value_name(used.value).help_heading(used.group).help(help)
+            arg.value_name(used.value_name).help_heading(used.group).help(help)
         }
         _ => arg.hide(true),
     }

@@ -56,24 +56,25 @@ impl Profile {
                 Profile::read(&surroundings.path(wanted)?).map(Some)
             }
             name => Profile::named(name).map(Some).ok_or_else(|| {
-                let suggestion = suggestion(name, Profile::names().chain(["auto", "none"]));
+                let hint = suggestion(name, Profile::names().chain(["auto", "none"]));
                 let names = Vec::from_iter(Profile::names()).join(", ");
-format!("there is no board {name:?}{suggestion} (known: {names}, auto, none, or the path of a file)")
+                format!(
+                    "there is no board {name:?}{hint} (known: {names}, auto, none, or the path of a file)"
+                )
             }),
         }
     }
 
     /// Reads a custom profile from a file.
     fn read(path: &PathBuf) -> Result<Profile, String> {
-        let file = std::fs::read(path)
-            .map_err(|error| format!("cannot read the profile {}: {error}", path.display()))?;
         let name = path.display().to_string();
+        let file = std::fs::read(path).map_err(|error| format!("cannot read the profile {name}: {error}"))?;
         Profile::parse(&name, &file).map_err(|error| format!("{name}: {error}"))
     }
 
     fn parse(name: &str, file: &[u8]) -> Result<Profile, String> {
         let mut profile = Profile { name: name.into(), ..Profile::default() };
-        for entry in file::entries(file)? {
+        for entry in file::parse_entries(file)? {
             match entry.key.as_str() {
                 _ if entry.table.is_some() => {
                     return Err(format!("line {}: a profile cannot name devices or services", entry.line));
@@ -104,22 +105,22 @@ format!("there is no board {name:?}{suggestion} (known: {names}, auto, none, or 
 /// Returns the profile with the longest matching prefix, so `Raspberry Pi Zero 2 W` wins over `Raspberry Pi Zero`.
 fn by_model(model: &str) -> Option<Profile> {
     let fit = |profile: &Profile| {
-        let fitting =
-            profile.models.iter().filter(|begin| !begin.is_empty() && model.starts_with(begin.as_str()));
-        fitting.map(String::len).max()
+        let prefixes = profile.models.iter().filter(|prefix| !prefix.is_empty());
+        prefixes.filter(|prefix| model.starts_with(*prefix)).map(String::len).max()
     };
     let profiles = Profile::names().filter_map(Profile::named);
     let fitting = profiles.filter_map(|profile| Some((fit(&profile)?, profile)));
     fitting.max_by_key(|(length, _)| *length).map(|(_, profile)| profile)
 }
 
+/// Returns the key of a profile's entry. Fails unless profiles may set that key.
 fn settable(entry: &Entry) -> Result<&'static Key, String> {
     let line = entry.line;
     match Key::find(&entry.key) {
-        Some(key) if key.used().is_some_and(|used| used.profile) => Ok(key),
+        Some(key) if key.used().is_some_and(|used| used.in_profiles) => Ok(key),
         Some(_) => Err(format!("line {line}: `{}` is not for a board profile", entry.key)),
         None => {
-            let names = KEYS.iter().filter(|key| key.used().is_some_and(|used| used.profile));
+            let names = KEYS.iter().filter(|key| key.used().is_some_and(|used| used.in_profiles));
             let suggestion = suggestion(&entry.key, names.map(|key| key.name));
             Err(format!("line {line}: unknown key `{}`{suggestion}", entry.key))
         }

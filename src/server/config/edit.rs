@@ -9,7 +9,7 @@ use super::file::{self, Entry};
 /// the line number.
 pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, String> {
     let is_key = |entry: &&Entry| entry.table.is_none() && entry.key.eq_ignore_ascii_case(key);
-    let entries = file::entries(file)?;
+    let entries = file::parse_entries(file)?;
     let text = input::text(file)?;
     let mut lines: Vec<&str> = text.lines().collect();
     let setting = format!("{key} = {}", toml::Value::from(value));
@@ -29,7 +29,7 @@ pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, Strin
         let others = entries.into_iter().filter(|entry| !is_key(&entry));
         others.map(|entry| (entry.table, entry.key, entry.text)).collect()
     };
-    let is_right = file::entries(changed.as_bytes()).is_ok_and(|new| {
+    let is_right = file::parse_entries(changed.as_bytes()).is_ok_and(|new| {
         new.iter().find(is_key).is_some_and(|entry| entry.text == value) && others(new) == others(entries)
     });
     if is_right {

@@ -12,11 +12,11 @@ const BYTES_MIN: i64 = 1 << 30;
 
 /// Returns the endurance in bytes, or `None` if it is unknown.
 pub(super) fn settings(reading: &mut Reading<'_>) -> Result<Option<u64>, String> {
-    let bytes = reading.read(KEY, bytes)?;
+    let bytes = reading.read(KEY, parse_size)?;
     Ok(u64::try_from(bytes).ok().filter(|bytes| *bytes > 0))
 }
 
-fn bytes(text: &str) -> Result<i64, String> {
+fn parse_size(text: &str) -> Result<i64, String> {
     let text = input::bare(text);
     let is_written = text.len() > 2 && text.to_ascii_lowercase().ends_with("bw");
     let size = if is_written { &text[..text.len() - 1] } else { text };
@@ -42,10 +42,10 @@ mod tests {
             ("1.5T", 3 * TIB / 2),
             ("600GB", 600 << 30),
         ] {
-            assert_eq!(bytes(text), Ok(expected), "{text}");
+            assert_eq!(parse_size(text), Ok(expected), "{text}");
         }
         for text in ["30", "-30TB", "1MB", "30W", "BW", "30,5TB", "much", "", "30TBWW", "éBW"] {
-            let error = bytes(text).expect_err(text);
+            let error = parse_size(text).expect_err(text);
             assert!(
                 error.starts_with(&format!("{text:?} ")) || error.contains("write for example"),
                 "{error}"

@@ -95,19 +95,19 @@ impl Section<'_> {
 /// the table. Empty if neither applies.
 pub(super) fn hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> String {
     match (suggestion(key, known), Key::find(key)) {
-        (hint, Some(key)) if hint.is_empty() => format!(
+        (similar, Some(key)) if similar.is_empty() => format!(
             ": it is a setting of the board, and what stands below a [..] belongs to that: move the line above the first [..] ({})",
             key.name
         ),
-        (hint, _) => hint,
+        (similar, _) => similar,
     }
 }
 
 /// Parses a file into entries, in file order. An error starts with the line number.
-pub(super) fn entries(file: &[u8]) -> Result<Vec<Entry>, String> {
+pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<Entry>, String> {
     let file = input::text(file)?;
     let entries = read(&file).or_else(|_| {
-        let lines = yaml::plain(&file);
+        let lines = yaml::flatten(&file);
         read(&lines.iter().map(|line| quoted(line)).collect::<Vec<_>>().join("\n"))
     })?;
     // TOML refuses a key that is given twice, but not in different letter cases.
@@ -164,6 +164,7 @@ fn without_comment(value: &str) -> &str {
     value[..end].trim().trim_end_matches([',', ';'])
 }
 
+/// Parses strict TOML into entries.
 fn read(file: &str) -> Result<Vec<Entry>, String> {
     let line = |place: usize| 1 + file[..place.min(file.len())].bytes().filter(|byte| *byte == b'\n').count();
     let table = DeTable::parse(file).map_err(|error| {
@@ -192,8 +193,8 @@ fn read(file: &str) -> Result<Vec<Entry>, String> {
                     };
                     let of = || Some(Table { kind, name: name.get_ref().to_string() });
                     if table.is_empty() {
-                        let (line, nothing) = (line(name.span().start), String::new());
-                        entries.push(Entry { table: of(), key: nothing.clone(), text: nothing, line });
+                        let line = line(name.span().start);
+                        entries.push(Entry { table: of(), key: String::new(), text: String::new(), line });
                     }
                     for entry in table {
                         entries.push(entry_of(of(), entry, &line)?);
@@ -221,6 +222,7 @@ fn entry_of(
     Ok(Entry { table, key: key.get_ref().to_string(), text, line })
 }
 
+/// Converts a TOML value to the text that the equivalent flag would take.
 fn text(value: &DeValue<'_>) -> Result<String, String> {
     match value {
         DeValue::String(text) => Ok(text.to_string()),
@@ -230,9 +232,7 @@ fn text(value: &DeValue<'_>) -> Result<String, String> {
             .map_err(|_| format!("{number} is too large")),
         DeValue::Float(number) => Ok(number.as_str().to_owned()),
         DeValue::Array(items) => {
-            let items: Result<Vec<String>, String> =
-                items.iter().map(|item| item_text(item.get_ref())).collect();
-            Ok(items?.join(","))
+            Ok(items.iter().map(|item| item_text(item.get_ref())).collect::<Result<Vec<_>, _>>()?.join(","))
         }
         DeValue::Table(_) => {
             Err("settings are in no table: leave out the line or the braces that begin it".into())
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     fn told(file: &str) -> String {
-        match entries(file.as_bytes()) {
+        match parse_entries(file.as_bytes()) {
             Ok(entries) => {
                 let lines = entries.iter().map(|entry| {
                     let table =

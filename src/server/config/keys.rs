@@ -3,6 +3,8 @@
 //! A key is a flag (`--data-dir`), an environment variable (`SOLDER_DATA_DIR`) and a key of the configuration file
 //! (`data-dir`). Defaults are etcd's unless a comment says why not.
 
+use Handling::Ignored;
+
 /// One setting.
 #[derive(Debug)]
 pub(super) struct Key {
@@ -11,29 +13,30 @@ pub(super) struct Key {
     pub(super) alias: Option<&'static str>,
     /// `--key` alone means `--key=true`.
     pub(super) switch: bool,
-    pub(super) fate: Fate,
+    pub(super) handling: Handling,
 }
 
 /// How Solder handles a key.
 #[derive(Debug)]
-pub(super) enum Fate {
+pub(super) enum Handling {
     /// Solder uses it.
-    Used(Used),
+    Supported(KeySpec),
     /// An etcd setting that Solder does not need. It is ignored, with a warning that gives this reason.
-    Needless(&'static str),
+    Ignored(&'static str),
     /// Rejected with the reason `because`, unless the value is one of the harmless values in `unless`.
-    Refused { unless: &'static [&'static str], because: &'static str },
+    Rejected { unless: &'static [&'static str], because: &'static str },
 }
 
 /// The default value and help text of a key that Solder uses.
 #[derive(Debug)]
-pub(super) struct Used {
+pub(super) struct KeySpec {
     pub(super) default: &'static str,
     pub(super) group: &'static str,
-    pub(super) value: &'static str,
+    /// The placeholder for the value in `--help`.
+    pub(super) value_name: &'static str,
     pub(super) help: &'static str,
     /// May a board profile set it?
-    pub(super) profile: bool,
+    pub(super) in_profiles: bool,
 }
 
 const NO_TLS: &str = "Solder does not support this TLS setting. Remove it only if you do not rely on it";
@@ -43,16 +46,12 @@ const NO_V2: &str = "there is no v2 store";
 const NO_PROXY: &str = "there is no v2 proxy";
 const NOT_FILES: &str = "the log goes to standard error, one line an event";
 
-const fn key(name: &'static str, fate: Fate) -> Key {
-    Key { name, alias: None, switch: false, fate }
+const fn key(name: &'static str, handling: Handling) -> Key {
+    Key { name, alias: None, switch: false, handling }
 }
 
-const fn needless(why: &'static str) -> Fate {
-    Fate::Needless(why)
-}
-
-const fn refused(unless: &'static [&'static str], because: &'static str) -> Fate {
-    Fate::Refused { unless, because }
+const fn rejected(unless: &'static [&'static str], because: &'static str) -> Handling {
+    Handling::Rejected { unless, because }
 }
 
 impl Key {
@@ -61,14 +60,14 @@ impl Key {
         self
     }
 
-    const fn or(mut self, alias: &'static str) -> Key {
+    const fn alias(mut self, alias: &'static str) -> Key {
         self.alias = Some(alias);
         self
     }
 
-    const fn by_profile(mut self) -> Key {
-        if let Fate::Used(used) = &mut self.fate {
-            used.profile = true;
+    const fn in_profiles(mut self) -> Key {
+        if let Handling::Supported(used) = &mut self.handling {
+            used.in_profiles = true;
         }
         self
     }
@@ -82,9 +81,9 @@ impl Key {
         [Some(self.name), self.alias].into_iter().flatten()
     }
 
-    pub(super) fn used(&self) -> Option<&Used> {
-        match &self.fate {
-            Fate::Used(used) => Some(used),
+    pub(super) fn used(&self) -> Option<&KeySpec> {
+        match &self.handling {
+            Handling::Supported(used) => Some(used),
             _ => None,
         }
     }
@@ -99,20 +98,20 @@ impl Key {
 /// The settings that Solder uses come first, in blocks that each have a `cfg` attribute. A row has the group, name,
 /// value placeholder, default, optional modifiers and help text.
 ///
-/// The last block has the ignored and rejected settings. A row has a `Fate` and the names that it applies to. The word
-/// `switch` marks a boolean flag.
+/// The last block has the ignored and rejected settings. A row has a `Handling` and the names that it applies to. The
+/// word `switch` marks a boolean flag.
 macro_rules! table {
     (
         $(#[$when:meta] { $($group:ident $name:literal $value:literal = $default:literal $(, $($also:ident($($of:literal)?))+)?: $help:literal;)* })*
-        { $($fate:expr => $($($switch:ident)? $other:literal)+;)* }
+        { $($handling:expr => $($($switch:ident)? $other:literal)+;)* }
     ) => {
         &[
             $($(
                 #[$when]
-                key($name, Fate::Used(Used { default: $default, group: stringify!($group), value: $value, help: $help, profile: false }))
+                key($name, Handling::Supported(KeySpec { default: $default, group: stringify!($group), value_name: $value, help: $help, in_profiles: false }))
                     $($(.$also($($of)?))+)?,
             )*)*
-            $($(key($other, $fate)$(.$switch())?,)+)*
+            $($(key($other, $handling)$(.$switch())?,)+)*
         ]
     };
 }
@@ -151,10 +150,10 @@ pub(super) const KEYS: &[Key] = table! {
         Cluster "peer-key-file" "FILE" = "": "The certificate's key";
         Cluster "peer-trusted-ca-file" "FILE" = "": "Certificate of the CA that signed the members' certificates";
         Cluster "peer-client-cert-auth" "BOOL" = "false", switch(): "Peers must show certificates; with https peer URLs they always must";
-        Cluster "heartbeat-interval" "MS" = "100", by_profile(): "Milliseconds between heartbeats";
-        Cluster "election-timeout" "MS" = "1000", by_profile(): "Milliseconds without a heartbeat after which there is an election";
+        Cluster "heartbeat-interval" "MS" = "100", in_profiles(): "Milliseconds between heartbeats";
+        Cluster "election-timeout" "MS" = "1000", in_profiles(): "Milliseconds without a heartbeat after which there is an election";
         Cluster "strict-reconfig-check" "BOOL" = "true", switch(): "Refuse membership changes that would lose the quorum";
-        Cluster "max-learners" "N" = "1", or("experimental-max-learners"):
+        Cluster "max-learners" "N" = "1", alias("experimental-max-learners"):
             "Most learners (members that hold the data and do not vote) that the cluster may have at one time; default in a cluster that \
              boards join by a URL: 100";
         Cluster "voters" "N" = "0":
@@ -162,41 +161,41 @@ pub(super) const KEYS: &[Key] = table! {
              join by a URL, then the cluster chooses up to 5";
         Cluster "replace-after" "DURATION" = "10m":
             "Where the cluster chooses its voters: time after which an unreachable voter is replaced by a learner";
-        Store "quota-backend-bytes" "BYTES" = "0", by_profile():
+        Store "quota-backend-bytes" "BYTES" = "0", in_profiles():
             "Database size at which writes are refused; 0: 2 GiB, or half of what the database's map can hold; negative: no quota";
-        Store "auto-compaction-mode" "MODE" = "periodic", by_profile():
+        Store "auto-compaction-mode" "MODE" = "periodic", in_profiles():
             "'periodic': keep history by time; 'revision': by number of revisions";
-        Store "auto-compaction-retention" "N" = "0", by_profile():
+        Store "auto-compaction-retention" "N" = "0", in_profiles():
             "What auto-compaction keeps: '1h' or a number of hours, or of revisions; 0: everything";
         Clients "auth-token" "TOKEN" = "simple":
             "Tokens of users that log in: 'simple', or 'jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=5m'";
         Clients "auth-token-ttl" "SECONDS" = "300": "Time after which a simple token ends that is not used";
-        Clients "bcrypt-cost" "COST" = "10", by_profile(): "What it costs to check a password; each step doubles the time";
-        Clients "max-request-bytes" "BYTES" = "1572864", by_profile(): "Largest request";
-        Clients "max-txn-ops" "N" = "128", by_profile(): "Most operations in one transaction";
+        Clients "bcrypt-cost" "COST" = "10", in_profiles(): "What it costs to check a password; each step doubles the time";
+        Clients "max-request-bytes" "BYTES" = "1572864", in_profiles(): "Largest request";
+        Clients "max-txn-ops" "N" = "128", in_profiles(): "Most operations in one transaction";
         // etcd defaults to '*', which would let any web page write to a board on its visitor's network.
         Clients "cors" "ORIGINS" = "": "Web origins that may use this member, besides its own; '*': all";
         // etcd defaults to '*', which would let DNS rebinding reach a member that trusts requests from 127.0.0.1.
         Clients "host-whitelist" "HOSTS" = "":
             "Host names that requests to loopback addresses may have, besides this board's own; '*': all";
-        Clients "watch-progress-notify-interval" "DURATION" = "10m", or("experimental-watch-progress-notify-interval") by_profile():
+        Clients "watch-progress-notify-interval" "DURATION" = "10m", alias("experimental-watch-progress-notify-interval") in_profiles():
             "Time between progress notifications to idle watches that asked for them";
-        Clients "warning-unary-request-duration" "DURATION" = "300ms", or("experimental-warning-unary-request-duration") by_profile():
+        Clients "warning-unary-request-duration" "DURATION" = "300ms", alias("experimental-warning-unary-request-duration") in_profiles():
             "Requests that take longer are named in the log";
         Clients "discovery-public" "BOOL" = "false", switch(): "Make discovery URLs (/new) for clients on other boards, too";
-        Log "log-level" "LEVEL" = "info", by_profile(): "debug, info, warn, error, panic or fatal";
+        Log "log-level" "LEVEL" = "info", in_profiles(): "debug, info, warn, error, panic or fatal";
         // etcd defaults to json. Solder's log is meant for people to read.
-        Log "log-format" "FORMAT" = "console", by_profile(): "'console': readable lines; 'json': a JSON object on each line";
+        Log "log-format" "FORMAT" = "console", in_profiles(): "'console': readable lines; 'json': a JSON object on each line";
         Board "board" "BOARD" = "none": "Profile that sets defaults: its name, 'auto', 'none', or the path of a file";
-        Board "pending-bytes-max" "BYTES" = "8388608", by_profile():
+        Board "pending-bytes-max" "BYTES" = "8388608", in_profiles():
             "Changes held in memory until they are flushed to the database; beyond three quarters of it writes are slowed down";
-        Board "flush-interval" "DURATION" = "5m", by_profile(): "Longest time that a change waits for its flush; it is in the log already";
-        Board "flush-pages-max" "PAGES" = "192", by_profile():
+        Board "flush-interval" "DURATION" = "5m", in_profiles(): "Longest time that a change waits for its flush; it is in the log already";
+        Board "flush-pages-max" "PAGES" = "192", in_profiles():
             "Pages of the database that a flush writes at a time: a put waits behind them on a slow card";
-        Board "wal-segment-bytes" "BYTES" = "4194304", by_profile(): "Size of a file of the log";
-        Board "db-map-bytes" "BYTES" = "17179869184", by_profile():
+        Board "wal-segment-bytes" "BYTES" = "4194304", in_profiles(): "Size of a file of the log";
+        Board "db-map-bytes" "BYTES" = "17179869184", in_profiles():
             "Address space that the database may take; with 32-bit words at most 1 GiB";
-        Board "max-connections" "N" = "16384", by_profile(): "Clients connected at one time";
+        Board "max-connections" "N" = "16384", in_profiles(): "Clients connected at one time";
         Board "card-endurance" "BYTES" = "0":
             "What can be written to a new card before it is worn out, as its maker states it, for example 30TB: 'solder endpoint status' \
              tells how long it lasts; 0: not known";
@@ -232,73 +231,73 @@ pub(super) const KEYS: &[Key] = table! {
     }
     {
         // Not implemented yet, or contrary to Solder's guarantees.
-        refused(&["false"], "Solder never answers before a write is on stable storage: leave it out") => switch "unsafe-no-fsync";
-        refused(&[""], "the log is in the data directory: mount or link another disk at its wal/ instead") => "wal-dir";
-        refused(&[""], "clients all speak HTTP here: name the addresses in --listen-client-urls") => "listen-client-http-urls";
-        refused(&[""], "boards find each other by --discovery, or are named in --initial-cluster: leave it out") =>
+        rejected(&["false"], "Solder never answers before a write is on stable storage: leave it out") => switch "unsafe-no-fsync";
+        rejected(&[""], "the log is in the data directory: mount or link another disk at its wal/ instead") => "wal-dir";
+        rejected(&[""], "clients all speak HTTP here: name the addresses in --listen-client-urls") => "listen-client-http-urls";
+        rejected(&[""], "boards find each other by --discovery, or are named in --initial-cluster: leave it out") =>
             "discovery-srv" "discovery-srv-name" "discovery-token" "discovery-endpoints" "discovery-proxy";
-        refused(&[""], NO_TLS) => "client-cert-file" "client-key-file" "client-crl-file" "client-cert-allowed-hostname";
-        refused(&["false"], NO_TLS) => switch "auto-tls";
-        refused(&[""], NO_TLS) =>
+        rejected(&[""], NO_TLS) => "client-cert-file" "client-key-file" "client-crl-file" "client-cert-allowed-hostname";
+        rejected(&["false"], NO_TLS) => switch "auto-tls";
+        rejected(&[""], NO_TLS) =>
             "peer-client-cert-file" "peer-client-key-file" "peer-cert-allowed-cn" "peer-cert-allowed-hostname";
-        refused(&["false"], NO_TLS) => switch "peer-auto-tls";
-        refused(&[""], NO_TLS) => "peer-crl-file" "cipher-suites";
-        refused(&[""], NO_TLS) => "tls-max-version";
-        refused(&["", "off"], NO_PROXY) => "proxy";
-        refused(&["false"], NO_V2) => switch "enable-v2";
-        refused(&[""], NO_V2) => "experimental-enable-v2v3";
-        refused(&["false"], "Solder leaves the page cache to the kernel: leave it out") =>
+        rejected(&["false"], NO_TLS) => switch "peer-auto-tls";
+        rejected(&[""], NO_TLS) => "peer-crl-file" "cipher-suites";
+        rejected(&[""], NO_TLS) => "tls-max-version";
+        rejected(&["", "off"], NO_PROXY) => "proxy";
+        rejected(&["false"], NO_V2) => switch "enable-v2";
+        rejected(&[""], NO_V2) => "experimental-enable-v2v3";
+        rejected(&["false"], "Solder leaves the page cache to the kernel: leave it out") =>
             switch "experimental-memory-mlock" switch "memory-mlock";
         // Settings of etcd that Solder does not need.
-        needless("there are no snapshot files between log and database") => "snapshot-count";
-        needless("the log in memory is bounded in bytes") => "experimental-snapshot-catchup-entries" "snapshot-catchup-entries";
-        needless("there are no snapshot files") => "max-snapshots";
-        needless("the log's files are reused") => "max-wals";
-        needless(NO_TUNING) => "backend-bbolt-freelist-type" "experimental-backend-bbolt-freelist-type";
-        needless("see flush-interval") => "backend-batch-interval";
-        needless("see flush-pages-max") => "backend-batch-limit";
-        needless("a board alone does not wait for an election") => switch "initial-election-tick-advance";
-        needless("it is always on") => switch "pre-vote";
-        needless(NO_GRPC) => "max-concurrent-streams";
-        needless("the HTTP/JSON API is always on") => switch "enable-grpc-gateway";
-        needless(NO_GRPC) => "grpc-keepalive-min-time" "grpc-keepalive-interval" "grpc-keepalive-timeout";
-        needless("an address belongs to one server") => switch "socket-reuse-port";
-        needless("it is always on") => switch "socket-reuse-address";
-        needless("broken connections are noticed in 5 s") => "raft-read-timeout" "raft-write-timeout";
-        needless("there is no v2 proxy: a board that finds a cluster full joins it all the same") => "discovery-fallback";
-        needless("--discovery needs no other settings") =>
+        Ignored("there are no snapshot files between log and database") => "snapshot-count";
+        Ignored("the log in memory is bounded in bytes") => "experimental-snapshot-catchup-entries" "snapshot-catchup-entries";
+        Ignored("there are no snapshot files") => "max-snapshots";
+        Ignored("the log's files are reused") => "max-wals";
+        Ignored(NO_TUNING) => "backend-bbolt-freelist-type" "experimental-backend-bbolt-freelist-type";
+        Ignored("see flush-interval") => "backend-batch-interval";
+        Ignored("see flush-pages-max") => "backend-batch-limit";
+        Ignored("a board alone does not wait for an election") => switch "initial-election-tick-advance";
+        Ignored("it is always on") => switch "pre-vote";
+        Ignored(NO_GRPC) => "max-concurrent-streams";
+        Ignored("the HTTP/JSON API is always on") => switch "enable-grpc-gateway";
+        Ignored(NO_GRPC) => "grpc-keepalive-min-time" "grpc-keepalive-interval" "grpc-keepalive-timeout";
+        Ignored("an address belongs to one server") => switch "socket-reuse-port";
+        Ignored("it is always on") => switch "socket-reuse-address";
+        Ignored("broken connections are noticed in 5 s") => "raft-read-timeout" "raft-write-timeout";
+        Ignored("there is no v2 proxy: a board that finds a cluster full joins it all the same") => "discovery-fallback";
+        Ignored("--discovery needs no other settings") =>
             "discovery-dial-timeout" "discovery-request-timeout" "discovery-keepalive-time" "discovery-keepalive-timeout"
             switch "discovery-insecure-transport";
-        needless(NO_V2) => "v2-deprecation";
-        needless("Solder sets the validity of its certificates") => "self-signed-cert-validity";
-        needless("Solder is not a Go program") => switch "enable-pprof";
-        needless("there is one level of detail") => "metrics";
-        needless(NOT_FILES) => "logger" "log-outputs";
-        needless("see log-level") => "log-package-levels" switch "debug";
-        needless(NOT_FILES) => switch "enable-log-rotation" "log-rotation-config-json";
-        needless(NO_PROXY) =>
+        Ignored(NO_V2) => "v2-deprecation";
+        Ignored("Solder sets the validity of its certificates") => "self-signed-cert-validity";
+        Ignored("Solder is not a Go program") => switch "enable-pprof";
+        Ignored("there is one level of detail") => "metrics";
+        Ignored(NOT_FILES) => "logger" "log-outputs";
+        Ignored("see log-level") => "log-package-levels" switch "debug";
+        Ignored(NOT_FILES) => switch "enable-log-rotation" "log-rotation-config-json";
+        Ignored(NO_PROXY) =>
             "proxy-failure-wait" "proxy-refresh-interval" "proxy-dial-timeout" "proxy-write-timeout" "proxy-read-timeout";
-        needless("there is no tracing") =>
+        Ignored("there is no tracing") =>
             switch "experimental-enable-distributed-tracing" "experimental-distributed-tracing-address"
             "experimental-distributed-tracing-service-name" "experimental-distributed-tracing-instance-id"
             "experimental-distributed-tracing-sampling-rate" switch "enable-distributed-tracing" "distributed-tracing-address"
             "distributed-tracing-service-name" "distributed-tracing-instance-id" "distributed-tracing-sampling-rate";
-        needless("log and records are always checked") => switch "experimental-initial-corrupt-check";
-        needless("hashes are compared at every compaction") =>
+        Ignored("log and records are always checked") => switch "experimental-initial-corrupt-check";
+        Ignored("hashes are compared at every compaction") =>
             "experimental-corrupt-check-time" "corrupt-check-time" switch "experimental-compact-hash-check-enabled"
             "experimental-compact-hash-check-time" "compact-hash-check-time";
-        needless("long leases are always checkpointed") =>
+        Ignored("long leases are always checkpointed") =>
             switch "experimental-enable-lease-checkpoint" switch "experimental-enable-lease-checkpoint-persist";
-        needless("see flush-pages-max") => "experimental-compaction-batch-limit" "compaction-batch-limit";
-        needless("compaction shares the flushes") => "experimental-compaction-sleep-interval" "compaction-sleep-interval";
-        needless("host names in clients' certificates are not checked") =>
+        Ignored("see flush-pages-max") => "experimental-compaction-batch-limit" "compaction-batch-limit";
+        Ignored("compaction shares the flushes") => "experimental-compaction-sleep-interval" "compaction-sleep-interval";
+        Ignored("host names in clients' certificates are not checked") =>
             switch "experimental-peer-skip-client-san-verification" switch "peer-skip-client-san-verification";
-        needless("there is no downgrade") => "experimental-downgrade-check-time" "downgrade-check-time";
-        needless("see warning-unary-request-duration") => "experimental-warning-apply-duration" "warning-apply-duration";
-        needless(NO_TUNING) => switch "experimental-txn-mode-write-with-shared-buffer";
-        needless("see 'solder defrag'") =>
+        Ignored("there is no downgrade") => "experimental-downgrade-check-time" "downgrade-check-time";
+        Ignored("see warning-unary-request-duration") => "experimental-warning-apply-duration" "warning-apply-duration";
+        Ignored(NO_TUNING) => switch "experimental-txn-mode-write-with-shared-buffer";
+        Ignored("see 'solder defrag'") =>
             "experimental-bootstrap-defrag-threshold-megabytes" "bootstrap-defrag-threshold-megabytes";
-        needless(NO_GRPC) => switch "experimental-stop-grpc-service-on-defrag";
-        needless("there are none") => "feature-gates";
+        Ignored(NO_GRPC) => switch "experimental-stop-grpc-service-on-defrag";
+        Ignored("there are none") => "feature-gates";
     }
 };

@@ -4,7 +4,7 @@
 //!   flag  >  SOLDER_... variable  >  --config-file  >  board profile  >  default
 //!      \______________|_________________|__________________/
 //!                             v
-//!            Written: one text a key, and its source               written.rs, file.rs, board.rs
+//!            RawSettings: each key's text and source               raw.rs, file.rs, profile.rs
 //!                             v   resolve.rs
 //!            Settings: typed, absolute, checked                    settings.rs
 //! ```
@@ -22,6 +22,7 @@
 
 mod arguments;
 mod board;
+mod compat;
 #[cfg(feature = "gpio")]
 mod devices;
 mod edit;
@@ -69,5 +70,5 @@ pub fn is_described(flags: &Flags, surroundings: &Surroundings) -> bool {
 pub fn check(flags: &Flags, surroundings: &Surroundings) -> Result<String, String> {
     let written = written::Written::gather(flags, surroundings)?;
     let (settings, report) = resolve::settings(&written, surroundings)?;
-    Ok(report::text(&settings, &report, written.tables.as_ref()))
+    Ok(report::text(&settings, &report, &written))
 }

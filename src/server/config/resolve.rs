@@ -14,6 +14,7 @@ use solder_base::{
     types::limits,
 };
 use solder_core::wal;
+use solder_edge::programs::{Program, alert};
 use solder_node::{
     join::JoinUrl,
     member::{AutoCompaction, Autopilot, Reach},
@@ -21,8 +22,9 @@ use solder_node::{
 };
 
 use super::{
-    Budget, ClientTls, Settings, Surroundings,
-    keys::Fate,
+    Budget, ClientTls, Settings, Surroundings, compat,
+    file::Kind,
+    keys::Handling,
     quota::{QUOTA_DEFAULT_BYTES, map_bytes_max, quota_bytes},
     reading::{Reading, Report, switch, texts},
     role::Role,
@@ -30,18 +32,18 @@ use super::{
 };
 
 /// etcd's default.
-const DEFAULT_NAME: &str = "default";
+pub(super) const DEFAULT_NAME: &str = "default";
 
 /// etcd's defaults, used with --initial-cluster.
 const DEFAULT_LISTEN_PEER: &str = "http://127.0.0.1:2380";
 const DEFAULT_ADVERTISED_PEER: &str = "http://localhost:2380";
 
+/// Returns the effective settings, and their sources for `solder check-config`. Stops at the first invalid setting.
 pub(super) fn settings(written: &Written, surroundings: &Surroundings) -> Result<(Settings, Report), String> {
     let warnings = written.warnings.clone();
     let reading = &mut Reading { written, surroundings, report: Report::new(), warnings };
     refuse_what_cannot_be(reading)?;
-    #[cfg(not(feature = "gpio"))]
-    if let Some(device) = written.sections(super::file::Kind::Device).first() {
+    if let Some(device) = written.sections(Kind::Device).first().filter(|_| !cfg!(feature = "gpio")) {
         let path = device.path.display();
         return Err(format!("{path}: this build of Solder has no devices: leave them out"));
     }
@@ -53,17 +55,8 @@ pub(super) fn settings(written: &Written, surroundings: &Surroundings) -> Result
             "both --discovery and --initial-cluster: multiple discovery or bootstrap flags are set, choose one".into()
         );
     }
-    let mut data_dir = data_dir(reading, &name)?;
-    if let Some(before) = data_dir_before(reading, &name, &data_dir) {
-        reading.warnings.push(format!(
-            "the data is in {0}, as an earlier version read this setting, and is used there: to move it to {1}, stop this board and \
-             rename the directory",
-            before.display(),
-            data_dir.display()
-        ));
-        reading.derive("data-dir", before.display().to_string(), "where its data is");
-        data_dir = before;
-    }
+    let data_dir = data_dir(reading, &name)?;
+    let data_dir = compat::legacy_data_dir(reading, &name, &data_dir).unwrap_or(data_dir);
     let client_urls = reading.urls("listen-client-urls")?;
     let listen_client = addresses(reading, "listen-client-urls", &client_urls)?;
     let (client_tls, tls_policy) = client_tls(reading)?;
@@ -142,7 +135,7 @@ pub(super) fn settings(written: &Written, surroundings: &Surroundings) -> Result
         board: board(reading),
         card_endurance_bytes: super::endurance::settings(reading)?,
         services,
-        on_alert: super::services::on_alert(reading)?,
+        on_alert: reading.optional("on-alert", |text| Program::parse(text, alert::TIME_LIMIT))?,
         #[cfg(feature = "gpio")]
         devices: super::devices::settings(reading)?,
         #[cfg(feature = "gpio")]
@@ -161,10 +154,10 @@ pub(super) fn settings(written: &Written, surroundings: &Surroundings) -> Result
 fn refuse_what_cannot_be(reading: &mut Reading<'_>) -> Result<(), String> {
     for (key, value) in reading.written.all() {
         let place = value.source.place(key.name);
-        match &key.fate {
-            Fate::Used(_) => {}
-            Fate::Needless(why) => reading.warnings.push(format!("{place} is ignored: {why}")),
-            Fate::Refused { unless, because } => {
+        match &key.handling {
+            Handling::Supported(_) => {}
+            Handling::Ignored(why) => reading.warnings.push(format!("{place} is ignored: {why}")),
+            Handling::Rejected { unless, because } => {
                 let text = if key.switch {
                     switch(&value.text).map_err(|error| format!("{place}: {error}"))?.to_string()
                 } else {
@@ -225,10 +218,9 @@ fn discovery_file(reading: &Reading<'_>, name: &str) -> Result<Option<String>, S
     let error = |error| reading.error("discovery", error);
     let path = reading.path("discovery", name)?;
     if !path.is_file() {
-        let what =
-            format!("{:?} is no URL, and there is no such file", name.split('#').next().unwrap_or_default());
-        let is_url = name.contains("://");
-        return if is_url { Ok(None) } else { Err(error(what)) };
+        let shown = name.split('#').next().unwrap_or_default();
+        let what = format!("{shown:?} is no URL, and there is no such file");
+        return if name.contains("://") { Ok(None) } else { Err(error(what)) };
     }
     let text =
         std::fs::read(&path).map_err(|cause| error(format!("cannot read {}: {cause}", path.display())))?;
@@ -282,6 +274,7 @@ fn autopilot(reading: &mut Reading<'_>) -> Result<(Autopilot, usize, bool), Stri
     Ok((autopilot, autopilot.learners_max as usize, true))
 }
 
+/// Returns --data-dir, or else systemd's `STATE_DIRECTORY`, or else a default in the current directory.
 fn data_dir(reading: &mut Reading<'_>, name: &str) -> Result<PathBuf, String> {
     let surroundings = reading.surroundings;
     let text = reading.text("data-dir");
@@ -289,7 +282,7 @@ fn data_dir(reading: &mut Reading<'_>, name: &str) -> Result<PathBuf, String> {
         let literal = surroundings.directory.join(&text);
         let path = match surroundings.path(&text) {
             Ok(path) => path,
-            Err(_) if has_data(&literal) => literal,
+            Err(_) if compat::has_data(&literal) => literal,
             Err(error) => return Err(reading.error("data-dir", error)),
         };
         reading.note("data-dir", path.display().to_string());
@@ -302,35 +295,13 @@ fn data_dir(reading: &mut Reading<'_>, name: &str) -> Result<PathBuf, String> {
     let (path, how) = match state.filter(|state| !state.is_empty()) {
         Some(state) => (PathBuf::from(state), "STATE_DIRECTORY"),
         None => {
-            // Do not use the host name here: older versions named the default directory after etcd's default name.
+            // Do not use the host name here: version 0.1 named the default directory after etcd's default name.
             let name = if reading.is_given("name") { name } else { DEFAULT_NAME };
             (surroundings.directory.join(reading.written.role.data_dir(name)), "default")
         }
     };
     reading.derive("data-dir", path.display().to_string(), how);
     Ok(path)
-}
-
-/// Finds an existing store to use instead of an empty `data_dir`: a path with a literal `~` or quotation marks, or a container's
-/// `NAME.solder` outside `STATE_DIRECTORY`.
-fn data_dir_before(reading: &Reading<'_>, name: &str, data_dir: &Path) -> Option<PathBuf> {
-    let Surroundings { directory, environment, .. } = reading.surroundings;
-    let as_written = |key| reading.written.value(key).as_written;
-    let role = reading.written.role;
-    // The systemd unit sets both variables. It must not adopt a store that someone created in `/`.
-    let is_service =
-        ["STATE_DIRECTORY", "CONFIGURATION_DIRECTORY"].iter().all(|key| environment.contains_key(*key));
-    let candidates = match (reading.is_given("data-dir"), reading.is_given("name")) {
-        (true, _) => vec![as_written("data-dir")],
-        _ if is_service => return None,
-        (false, true) => vec![role.data_dir(name), role.data_dir(&as_written("name"))],
-        (false, false) => vec![role.data_dir(DEFAULT_NAME)],
-    };
-    candidates.iter().map(|path| directory.join(path)).find(|path| has_data(path) && !has_data(data_dir))
-}
-
-fn has_data(directory: &Path) -> bool {
-    directory.join("db").is_dir()
 }
 
 fn addresses(reading: &Reading<'_>, key: &str, urls: &[Url]) -> Result<Vec<SocketAddr>, String> {
@@ -402,10 +373,9 @@ fn members(reading: &mut Reading<'_>, name: &str) -> Result<(Vec<String>, Member
         return Ok((texts(&urls), Members::from([(name.to_owned(), texts(&urls))])));
     }
     let Some(named) = cluster.get(name) else {
-        let names: Vec<&str> = cluster.keys().map(String::as_str).collect();
+        let names = Vec::from_iter(cluster.keys().map(String::as_str)).join(", ");
         let what = format!(
-            "couldn't find local name {name:?} in the initial cluster configuration: --name is to be one of {}",
-            names.join(", ")
+            "couldn't find local name {name:?} in the initial cluster configuration: --name is to be one of {names}"
         );
         return Err(reading.error("initial-cluster", what));
     };
@@ -486,6 +456,7 @@ fn client_tls(reading: &mut Reading<'_>) -> Result<(Option<ClientTls>, Policy), 
     Ok((files?, Policy { requires_certificate: wanted, requires_tls13 }))
 }
 
+/// Returns the heartbeat interval and the election timeout.
 fn intervals(reading: &mut Reading<'_>) -> Result<(Duration, Duration), String> {
     let heartbeat = reading.milliseconds("heartbeat-interval", limits::ELECTION_MS_MAX.into())?;
     let election = reading.milliseconds("election-timeout", limits::ELECTION_MS_MAX.into())?;
@@ -524,11 +495,8 @@ fn map_bytes(reading: &mut Reading<'_>) -> Result<u64, String> {
     let most = map_bytes_max(word_bits);
     let wanted = reading.bytes(KEY, 32 << 20..=i64::MAX)? as u64;
     if reading.is_given(KEY) {
-        return if wanted > most {
-            Err(reading.error(KEY, format!("{wanted} is too large, this board's words can take {most}")))
-        } else {
-            Ok(wanted)
-        };
+        let too_large = || format!("{wanted} is too large, this board's words can take {most}");
+        return if wanted <= most { Ok(wanted) } else { Err(reading.error(KEY, too_large())) };
     }
     let mut bytes = wanted;
     if reading.is_given("quota-backend-bytes") {
@@ -544,18 +512,15 @@ fn map_bytes(reading: &mut Reading<'_>) -> Result<u64, String> {
     Ok(bytes.min(most))
 }
 
+/// Returns the database size at which writes are rejected. A negative setting means no quota.
 fn quota(reading: &mut Reading<'_>, budget: &Budget, data_dir: &Path) -> Result<Option<u64>, String> {
     const KEY: &str = "quota-backend-bytes";
     let wanted = reading.bytes(KEY, i64::MIN..=i64::MAX)?;
     let half = budget.db_map_bytes_max / 2;
     let Ok(wanted) = u64::try_from(wanted) else { return Ok(None) };
     if wanted > 0 && reading.is_given(KEY) {
-        return if wanted <= half {
-            Ok(Some(wanted))
-        } else {
-            let what = format!("{wanted} is more than half of the database's map: the most is {half}");
-            Err(reading.error(KEY, what))
-        };
+        let too_large = || format!("{wanted} is more than half of the database's map: the most is {half}");
+        return if wanted <= half { Ok(Some(wanted)) } else { Err(reading.error(KEY, too_large())) };
     }
     // An explicit 0 selects etcd's default and overrides the profile.
     let profile = matches!(reading.source(KEY), Source::Profile { .. }).then_some(wanted);
@@ -603,8 +568,8 @@ fn origins(reading: &mut Reading<'_>) -> Result<Vec<String>, String> {
     Ok(origins)
 }
 
-/// Warns about patterns such as `*.local` and `10.0.0.0/24`, which match no host. They are not errors, because older
-/// versions accepted them.
+/// Warns about patterns such as `*.local` and `10.0.0.0/24`, which match no host. They are not errors, because
+/// version 0.1 accepted them.
 fn warn_of_patterns(reading: &mut Reading<'_>) {
     for key in ["cors", "host-whitelist"] {
         let is_pattern = |one: &String| {
@@ -636,6 +601,7 @@ fn log(reading: &mut Reading<'_>) -> Result<logging::Options, String> {
     Ok(logging::Options { level, format })
 }
 
+/// Returns the name of the board profile, and records in the report which profile `auto` has selected.
 fn board(reading: &mut Reading<'_>) -> Option<String> {
     let wanted = reading.text("board");
     let found = reading.written.profile.as_ref().map(|profile| profile.name.clone());

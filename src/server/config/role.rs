@@ -13,14 +13,13 @@ pub(super) enum Role {
 impl Role {
     /// The default for this role, if it differs from the table's.
     pub(super) fn default(self, key: &str) -> Option<&'static str> {
-        let defaults = [
-            ("listen-client-urls", "http://[::]:2379"),
-            ("listen-peer-urls", ""),
-            ("auto-compaction-retention", "1h"),
-            ("discovery-public", "true"),
-        ];
-        let found = defaults.iter().find(|(name, _)| self == Role::Discovery && *name == key);
-        found.map(|(_, text)| *text)
+        match (self, key) {
+            (Role::Discovery, "listen-client-urls") => Some("http://[::]:2379"),
+            (Role::Discovery, "listen-peer-urls") => Some(""),
+            (Role::Discovery, "auto-compaction-retention") => Some("1h"),
+            (Role::Discovery, "discovery-public") => Some("true"),
+            _ => None,
+        }
     }
 
     pub(super) fn data_dir(self, name: &str) -> String {

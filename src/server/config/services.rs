@@ -13,10 +13,7 @@ use std::{
 };
 
 use solder_base::input;
-use solder_edge::{
-    programs::{Program, alert},
-    services::{KEYS, Service, Settings, plain_name},
-};
+use solder_edge::services::{KEYS, Service, Settings, plain_name};
 
 use super::{
     file::{Kind, hint},
@@ -33,9 +30,9 @@ pub(super) fn settings(reading: &mut Reading<'_>, joins: bool) -> Result<Setting
     let dns_is_optional = given.is_empty();
     let dns = match &given[..] {
         [] if is_for_boards => {
-            let place = SocketAddr::from((Ipv4Addr::LOCALHOST, DNS_PORT));
-            reading.derive("dns", Vec::<String>::new(), format!("default, which is {place} here"));
-            vec![place]
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, DNS_PORT));
+            reading.derive("dns", Vec::<String>::new(), format!("default, which is {address} here"));
+            vec![address]
         }
         [off] if input::switch(off) == Some(false) => Vec::new(),
         places => {
@@ -50,10 +47,6 @@ pub(super) fn settings(reading: &mut Reading<'_>, joins: bool) -> Result<Setting
     let announces = !reading.switch("no-mdns")?;
     let command_socket = if cfg!(feature = "gpio") { command_socket(reading)? } else { None };
     Ok(Settings { services, command_socket, dns, dns_is_optional, announces })
-}
-
-pub(super) fn on_alert(reading: &mut Reading<'_>) -> Result<Option<Program>, String> {
-    reading.optional("on-alert", |text| Program::parse(text, alert::TIME_LIMIT))
 }
 
 /// The socket of the systemd unit that runs external programs. With `None`, they run as children of this process.

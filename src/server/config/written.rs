@@ -62,8 +62,10 @@ pub(super) struct Written {
     values: BTreeMap<&'static str, Value>,
     pub(super) role: Role,
     pub(super) profile: Option<Profile>,
-    /// The tables of devices and services, with the file that has them.
-    pub(super) tables: Option<(PathBuf, Vec<Entry>)>,
+    /// Empty if there is no config file.
+    pub(super) config_file: PathBuf,
+    /// The entries of the config file's device and service tables.
+    pub(super) tables: Vec<Entry>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -71,7 +73,7 @@ impl Written {
     /// Reads and merges all sources. A source with higher precedence overrides the lower ones.
     pub(super) fn gather(flags: &Flags, surroundings: &Surroundings) -> Result<Written, String> {
         let given = Written::given(flags, surroundings);
-        let warnings = [misspelt(surroundings), of_etcd(surroundings)].concat();
+        let warnings = variable_warnings(surroundings);
         let mut written = Written { role: flags.role, warnings, ..Written::default() };
         if let Some(path) = config_file(&given, surroundings)? {
             written.add_file(path)?;
@@ -110,7 +112,7 @@ impl Written {
             error(format!("cannot read the configuration file: {cause}{advice}"))
         })?;
         let (tables, settings): (Vec<Entry>, Vec<Entry>) =
-            file::entries(&file).map_err(error)?.into_iter().partition(|entry| entry.table.is_some());
+            file::parse_entries(&file).map_err(error)?.into_iter().partition(|entry| entry.table.is_some());
         for Entry { key: name, text, line, .. } in settings {
             let known = || KEYS.iter().flat_map(Key::names);
             let unknown = || format!("line {line}: unknown key `{name}`{}", suggestion(&name, known()));
@@ -121,7 +123,7 @@ impl Written {
             let source = Source::File { path: path.clone(), line };
             self.values.insert(key.name, Value::new(&text, source));
         }
-        self.tables = Some((path, tables)).filter(|(_, tables)| !tables.is_empty());
+        (self.config_file, self.tables) = (path, tables);
         Ok(())
     }
 
@@ -130,9 +132,9 @@ impl Written {
         let Some(board) = self.values.get("board") else { return Ok(()) };
         let found = Profile::find(&board.text, surroundings);
         self.profile = found.map_err(|error| format!("{}: {error}", board.source.place("board")))?;
-        for (key, entry) in self.profile.iter().flat_map(|profile| &profile.entries) {
-            let name = self.profile.as_ref().map(|profile| profile.name.clone()).unwrap_or_default();
-            let value = Value::new(&entry.text, Source::Profile { name });
+        let Some(profile) = &self.profile else { return Ok(()) };
+        for (key, entry) in &profile.entries {
+            let value = Value::new(&entry.text, Source::Profile { name: profile.name.clone() });
             self.values.entry(key.name).or_insert(value);
         }
         Ok(())
@@ -142,17 +144,15 @@ impl Written {
     pub(super) fn value(&self, name: &str) -> Value {
         let key = Key::find(name).unwrap_or_else(|| panic!("no key is called {name}"));
         let default = || self.role.default(key.name).or(key.used().map(|used| used.default));
-        self.values
-            .get(key.name)
-            .cloned()
-            .unwrap_or_else(|| Value::new(default().unwrap_or_default(), Source::Default))
+        let explicit = self.values.get(key.name).cloned();
+        explicit.unwrap_or_else(|| Value::new(default().unwrap_or_default(), Source::Default))
     }
 
     /// The devices or services that the file describes, by their names.
     pub(super) fn sections(&self, kind: Kind) -> Vec<Section<'_>> {
-        let Some((path, entries)) = &self.tables else { return Vec::new() };
+        let path = &self.config_file;
         let mut sections: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
-        for entry in entries {
+        for entry in &self.tables {
             if let Some(table) = entry.table.as_ref().filter(|table| table.kind == kind) {
                 sections.entry(&table.name).or_default().push(entry);
             }
@@ -181,24 +181,18 @@ fn config_file(
 }
 
 /// Warns about `SOLDER_` variables that look misspelled. This is not an error, because other programs may use them.
-fn misspelt(surroundings: &Surroundings) -> Vec<String> {
+/// Also warns about `ETCD_` variables, which Solder ignores, and names the `SOLDER_` equivalent of each.
+fn variable_warnings(surroundings: &Surroundings) -> Vec<String> {
     let known: Vec<String> = KEYS.iter().flat_map(Key::names).map(Key::variable).collect();
-    let bare = || known.iter().filter_map(|name| name.strip_prefix("SOLDER_"));
-    let unknown = surroundings.environment.keys().filter(|name| !known.contains(name));
-    let near = unknown.filter_map(|name| {
-        let upper = name.to_ascii_uppercase();
-        Some((name, nearest(upper.strip_prefix("SOLDER_")?, bare())?))
+    let suffixes = || known.iter().filter_map(|name| name.strip_prefix("SOLDER_"));
+    let unknown = || surroundings.environment.keys().filter(|name| !known.contains(name));
+    let misspelled = unknown().filter_map(|name| {
+        let best = nearest(name.to_ascii_uppercase().strip_prefix("SOLDER_")?, suffixes())?;
+        Some(format!("{name} is unknown: did you mean SOLDER_{best}?"))
     });
-    near.map(|(name, best)| format!("{name} is unknown: did you mean SOLDER_{best}?")).collect()
-}
-
-/// Warns about `ETCD_` variables, which Solder ignores, and names the `SOLDER_` equivalent of each.
-fn of_etcd(surroundings: &Surroundings) -> Vec<String> {
-    let known: Vec<String> = KEYS.iter().flat_map(Key::names).map(Key::variable).collect();
-    let own = |name: &String| Some(format!("SOLDER_{}", name.strip_prefix("ETCD_")?));
-    let names = surroundings.environment.keys().filter_map(|name| Some((name, own(name)?)));
-    names
-        .filter(|(_, own)| known.contains(own))
-        .map(|(name, own)| format!("{name} is not read: the variable is called {own} here"))
-        .collect()
+    let for_etcd = unknown().filter_map(|name| {
+        let ours = format!("SOLDER_{}", name.strip_prefix("ETCD_")?);
+        known.contains(&ours).then(|| format!("{name} is not read: the variable is called {ours} here"))
+    });
+    misspelled.chain(for_etcd).collect()
 }

@@ -16,7 +16,7 @@ use solder_base::input;
 const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-transport-security", "peer-")];
 
 /// Returns the file's lines with nested keys moved to the top level. Keys without a value become empty lines.
-pub(super) fn plain(file: &str) -> Vec<Cow<'_, str>> {
+pub(super) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
     let mut section = None;
     let mut lines = file.lines();
     let mut plain = Vec::new();
