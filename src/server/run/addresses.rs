@@ -12,10 +12,6 @@ use solder_node::member::Member;
 /// The polling interval. Each poll costs one system call per address.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) fn missing(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddr> {
-    addresses.into_iter().filter(|address| !is_own_address(address.ip())).collect()
-}
-
 pub(super) fn explain(missing: &[SocketAddr]) -> Condition {
     let all: Vec<String> = missing.iter().map(ToString::to_string).collect();
     let details = format!("not served yet: {}: this board has no such address now", all.join(", "));

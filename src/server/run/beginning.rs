@@ -38,7 +38,7 @@ pub(super) struct Beginning {
 
 /// Prepares the member's startup. Blocks while it waits for other boards. An error is one line that includes the fix.
 pub(super) fn of(settings: &Settings, waiting: &Waiting<'_>) -> Result<Beginning, Trouble> {
-    let options = options::member(settings);
+    let options = options::member_options(settings);
     match &settings.reach {
         Some(reach) => by_keys(settings, options, reach, waiting),
         None => by_files(settings, options, waiting),

@@ -30,6 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(180);
 /// How long to retry after a rejection. The member may not have learned yet that this board was added.
 const UNFIT_PATIENCE: Duration = Duration::from_secs(3);
 
+/// How often to log that this board is still waiting.
 const TELL_EVERY: Duration = Duration::from_secs(30);
 
 /// Determines how the member starts, and blocks while it asks other boards. A board with data keeps `options.start`.
@@ -39,26 +40,23 @@ pub(super) fn start(settings: &Settings, options: &Options, waiting: &Waiting<'_
         return Ok(options.start.clone());
     }
     let others = others(settings)?;
-    if others.is_empty() {
-        return if settings.joins_existing {
-            Err("cannot fetch cluster info from peer urls: --initial-cluster names no other member: give it as `solder member \
-                 add` has printed it"
-                .to_owned()
-                .into())
-        } else {
-            Ok(options.start.clone())
-        };
+    if others.is_empty() && settings.joins_existing {
+        let why = "cannot fetch cluster info from peer urls: --initial-cluster names no other member: give it as `solder member \
+                   add` has printed it";
+        return Err(why.to_owned().into());
     }
-    let asker = Asker::new(settings.peer_tls.clone().map(Tls::Files), SystemTime::now)?;
-    let asking = Asking { asker, others };
-    if settings.joins_existing {
-        waiting.during(asking.join(settings, options, waiting))
-    } else {
+    if !others.is_empty() {
+        let asker = Asker::new(settings.peer_tls.clone().map(Tls::Files), SystemTime::now)?;
+        let asking = Asking { asker, others };
+        if settings.joins_existing {
+            return waiting.during(asking.join(settings, options, waiting));
+        }
         async_io::block_on(asking.found(options))?;
-        Ok(options.start.clone())
     }
+    Ok(options.start.clone())
 }
 
+/// Returns the peer URLs of each other board in --initial-cluster.
 fn others(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, String> {
     let others = settings.initial_cluster.iter().filter(|(name, _)| **name != settings.name);
     others.map(|(_, urls)| urls.iter().map(|url| PeerUrl::parse(url)).collect()).collect()
@@ -76,6 +74,7 @@ impl Asking {
         join_all(self.others.iter().map(|urls| self.asker.ask(urls, ANSWER_MAX))).await
     }
 
+    /// Fails if a response shows that this board must not found the cluster.
     async fn found(self, options: &Options) -> Result<(), Trouble> {
         for answer in self.round().await {
             match answer {
@@ -86,6 +85,7 @@ impl Asking {
         Ok(())
     }
 
+    /// Polls the other boards until one of them lists this board as a member.
     async fn join(
         self,
         settings: &Settings,

@@ -1,8 +1,10 @@
 //! Starts the device tasks: the agent for this board's devices, the pigpio listeners and the MQTT publisher.
+//!
+//! A build without the `gpio` feature uses `no_devices.rs` in place of this file.
 
-use std::{net::TcpListener, rc::Rc};
+use std::net::TcpListener;
 
-use smol::{LocalExecutor, Task};
+use smol::Task;
 use solder_edge::{
     devices::{self, Handle, Past, View},
     mqtt,
@@ -10,64 +12,77 @@ use solder_edge::{
 };
 use solder_node::member::{Cluster, Member};
 
+use super::Executor;
 use crate::{api::Api, config::Settings};
 
-/// Binds the pigpio addresses, in the order of the settings.
-pub(super) fn bind(settings: &Settings) -> Result<Vec<TcpListener>, String> {
-    settings.pigpio.listen.iter().map(|(address, _)| pigpio::bind(*address)).collect()
+/// Returns true if the settings name a device or allow all lines. A board that only lists its GPIO lines has no
+/// commands or wires to lose, so it does not count.
+pub(super) fn has_devices(settings: &Settings) -> bool {
+    settings.devices.as_ref().is_some_and(|local| local.is_all || !local.devices.is_empty())
 }
 
-/// The running device tasks. Dropping this cancels them.
-pub(super) struct Running {
-    own: Option<Handle>,
-    _tasks: Vec<Task<()>>,
+/// The sockets and tasks that serve devices. Dropping this cancels the tasks.
+pub(super) struct DeviceTasks {
+    /// The pigpio sockets, in the order of the settings, until `start` hands them to their tasks.
+    pigpio: Vec<TcpListener>,
+    /// The agent of this board's devices, if it has any.
+    agent: Option<Handle>,
+    tasks: Vec<Task<()>>,
 }
 
-impl Running {
+impl DeviceTasks {
+    /// Binds the pigpio addresses. Nothing runs until `start`.
+    pub(super) fn bind(settings: &Settings) -> Result<DeviceTasks, String> {
+        let pigpio = settings.pigpio.listen.iter().map(|(address, _)| pigpio::bind(*address));
+        Ok(DeviceTasks { pigpio: pigpio.collect::<Result<_, _>>()?, agent: None, tasks: Vec::new() })
+    }
+
+    /// Spawns the tasks, and returns `api` with the device routes added.
+    pub(super) fn start(
+        &mut self,
+        api: Api,
+        member: &Member,
+        settings: &Settings,
+        executor: &Executor,
+    ) -> Api {
+        let (cluster, tasks) = (Cluster::new(member), &mut self.tasks);
+        self.agent = settings.devices.clone().map(|devices| {
+            let (handle, requests) = Handle::new(devices.report_bytes_a_day);
+            let serving = devices::run(cluster.clone(), devices, settings.data_dir.clone(), requests);
+            tasks.push(executor.spawn(serving));
+            handle
+        });
+        let history = Past::new(&settings.data_dir);
+        match &self.agent {
+            Some(handle) => tasks.push(executor.spawn(history.clone().keep(handle.clone()))),
+            None => tasks.push(executor.spawn(devices::retire(cluster.clone()))),
+        }
+        let view = View::new(cluster.clone(), self.agent.clone(), history);
+        tasks.push(executor.spawn(view.clone().run()));
+        for (listener, (_, board)) in self.pigpio.drain(..).zip(&settings.pigpio.listen) {
+            let pins = match (board.as_ref().filter(|board| **board != member.name()), &self.agent) {
+                (Some(board), _) => {
+                    let remote = Elsewhere::new(cluster.clone(), board);
+                    tasks.push(executor.spawn(remote.clone().follow()));
+                    Pins::There(remote)
+                }
+                (None, Some(handle)) => Pins::Here(handle.clone()),
+                (None, None) => continue,
+            };
+            let serving = pigpio::serve(listener, pins, settings.pigpio.clone(), executor.clone());
+            tasks.push(executor.spawn(serving));
+        }
+        if let Some(broker) = settings.mqtt.clone() {
+            let publishing = mqtt::publish(view.clone(), broker, settings.data_dir.clone(), executor.clone());
+            tasks.push(executor.spawn(publishing));
+        }
+        api.with_devices(view)
+    }
+
     /// Drives the outputs that need it to their safe level.
     pub(super) async fn stop(&self) {
-        if let Some(own) = &self.own {
-            own.stop().await;
+        if let Some(agent) = &self.agent {
+            agent.stop().await;
         }
     }
-}
-
-pub(super) fn serve(
-    api: Api,
-    listeners: Vec<TcpListener>,
-    member: &Member,
-    settings: &Settings,
-    executor: &Rc<LocalExecutor<'static>>,
-) -> (Api, Running) {
-    let (cluster, mut tasks) = (Cluster::new(member), Vec::new());
-    let handle = settings.devices.clone().map(|devices| {
-        let (handle, requests) = Handle::new(devices.report_bytes_a_day);
-        let serving = devices::run(cluster.clone(), devices, settings.data_dir.clone(), requests);
-        tasks.push(executor.spawn(serving));
-        handle
-    });
-    let past = Past::new(&settings.data_dir);
-    match &handle {
-        Some(handle) => tasks.push(executor.spawn(past.clone().keep(handle.clone()))),
-        None => tasks.push(executor.spawn(devices::retire(cluster.clone()))),
-    }
-    let view = View::new(cluster.clone(), handle.clone(), past);
-    tasks.push(executor.spawn(view.clone().run()));
-    for (listener, (_, board)) in listeners.into_iter().zip(&settings.pigpio.listen) {
-        let pins = match (board.as_ref().filter(|board| **board != member.name()), &handle) {
-            (Some(board), _) => {
-                let elsewhere = Elsewhere::new(cluster.clone(), board);
-                tasks.push(executor.spawn(elsewhere.clone().follow()));
-                Pins::There(elsewhere)
-            }
-            (None, Some(handle)) => Pins::Here(handle.clone()),
-            (None, None) => continue,
-        };
-        tasks.push(executor.spawn(pigpio::serve(listener, pins, settings.pigpio.clone(), executor.clone())));
-    }
-    if let Some(broker) = settings.mqtt.clone() {
-        let publishing = mqtt::publish(view.clone(), broker, settings.data_dir.clone(), executor.clone());
-        tasks.push(executor.spawn(publishing));
-    }
-    (api.with_devices(view), Running { own: handle, _tasks: tasks })
 }

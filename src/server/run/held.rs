@@ -5,7 +5,7 @@
 //! restart is the next attempt.
 //!
 //! ```text
-//!   serve --Trouble--> re-exec with the reason in REASON --> reports it to clients --pause--> exits, is restarted
+//!   serve --ServeError--> re-exec with REASON_VARIABLE set --> reports it to clients --pause--> exits, is restarted
 //! ```
 //!
 //! The process re-executes itself because the failed server may still hold its sockets, files and memory.
@@ -38,6 +38,7 @@ pub(super) struct Trouble {
 }
 
 impl Trouble {
+    /// An error that only an operator can fix.
     pub(super) fn lasting(why: String) -> Trouble {
         Trouble { why, pause: Some(PAUSE) }
     }

@@ -51,6 +51,7 @@ impl Provided {
             .map(Provided)
     }
 
+    /// Installs the certificate, and reloads it whenever its files change.
     async fn keep<T>(mut self, certificate: Certificate) -> T {
         loop {
             set(&certificate, Some(self.0.current()));
@@ -96,13 +97,11 @@ pub(super) async fn serve<T>(
     settings: Settings,
 ) -> T {
     until_ready(&member).await;
-    let certified = async {
-        match provided {
-            Some(provided) => provided.keep(certificate).await,
-            None => certify(&member, &certificate, !settings.https_only.is_empty()).await,
-        }
-    };
-    or(certified, open_addresses(&member, &server, &settings)).await
+    let listening = open_addresses(&member, &server, &settings);
+    match provided {
+        Some(provided) => or(provided.keep(certificate), listening).await,
+        None => or(certify(&member, &certificate, !settings.https_only.is_empty()), listening).await,
+    }
 }
 
 /// Keeps a certificate from the cluster's CA installed while access tokens exist, or permanently if `always` is set.
@@ -117,23 +116,24 @@ async fn certify<T>(member: &Member, certificate: &Certificate, always: bool) ->
     }
 }
 
+/// Keeps HTTPS listeners open on all of this board's addresses while access tokens exist.
 async fn open_addresses<T>(member: &Member, server: &HttpServer<Api>, settings: &Settings) -> T {
     let mut opened: BTreeMap<IpAddr, SocketAddr> = BTreeMap::new();
     loop {
         member.until_accessible(true).await;
-        let unused = until_unused(member);
         let keep = async {
             loop {
                 open_new(member, server, settings, &mut opened);
                 Timer::after(LOOK_EVERY).await;
             }
         };
-        or(unused, keep).await;
+        or(until_unused(member), keep).await;
         std::mem::take(&mut opened).into_values().for_each(|address| server.close(address));
         log::info!("no client has an access any more: https is closed");
     }
 }
 
+/// Returns once no access token has existed for `UNUSED_AFTER`.
 async fn until_unused(member: &Member) {
     loop {
         member.until_accessible(false).await;

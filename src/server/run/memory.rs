@@ -1,28 +1,25 @@
-//! Tunes glibc's allocator so that it returns freed memory to the system.
+//! Tunes the resources of the process: the memory allocator, and the limit on open files.
 //!
 //! By default, glibc raises its mmap threshold when a large buffer is freed. Later buffers of that size come from its
 //! heaps, which keep the memory. A board would then hold its peak memory forever. Other C libraries need no tuning.
 
-/// The mmap threshold. A larger buffer gets its own pages, which are returned when it is freed.
-#[cfg(target_env = "gnu")]
-const OWN_PAGES_FROM_BYTES: i32 = 128 << 10;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The most free memory that a heap keeps at its end.
-#[cfg(target_env = "gnu")]
-const KEPT_BYTES: i32 = 512 << 10;
+/// File descriptors to allow in addition to client connections, for files, internal sockets and the like.
+const EXTRA_DESCRIPTORS: u64 = 64;
 
-/// Sets the thresholds. Call this before starting other threads.
+/// Makes glibc return freed memory to the system. Call this before starting other threads.
 ///
 /// It also releases the memory that argument parsing used. Otherwise LMDB's page lists would reuse those resident
 /// pages, although the lists stay allocated and are rarely written.
-#[cfg(target_env = "gnu")]
 #[allow(unsafe_code)]
-pub(super) fn give_back() {
-    let settings = [(libc::M_MMAP_THRESHOLD, OWN_PAGES_FROM_BYTES), (libc::M_TRIM_THRESHOLD, KEPT_BYTES)];
-    for (name, value) in settings {
+pub(super) fn tune_allocator() {
+    // A buffer above the mmap threshold gets its own pages, which are returned when it is freed. The trim threshold is
+    // the most free memory that a heap keeps at its end.
+    #[cfg(target_env = "gnu")]
+    for (name, bytes) in [(libc::M_MMAP_THRESHOLD, 128 << 10), (libc::M_TRIM_THRESHOLD, 512 << 10)] {
         // SAFETY: mallopt only changes allocator parameters, under the allocator's own lock.
-        let taken = unsafe { libc::mallopt(name, value) };
-        if taken == 0 {
+        if unsafe { libc::mallopt(name, bytes) } == 0 {
             log::debug!("the allocator does not take its setting {name}");
         }
     }
@@ -30,15 +27,23 @@ pub(super) fn give_back() {
 }
 
 /// Returns free heap pages to the system. Called after startup, to release the memory that only startup needed.
-#[cfg(target_env = "gnu")]
 #[allow(unsafe_code)]
 pub(super) fn return_free_pages() {
+    #[cfg(target_env = "gnu")]
     // SAFETY: malloc_trim only releases free pages, under the allocator's own locks.
-    unsafe { libc::malloc_trim(0) };
+    let _ = unsafe { libc::malloc_trim(0) };
 }
 
-#[cfg(not(target_env = "gnu"))]
-pub(super) fn give_back() {}
-
-#[cfg(not(target_env = "gnu"))]
-pub(super) fn return_free_pages() {}
+/// Raises the limit on open files, because each connection needs a descriptor. The soft limit is usually only 1024.
+pub(super) fn raise_open_file_limit(connections_max: usize) {
+    let wanted = connections_max as u64 + EXTRA_DESCRIPTORS;
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let Some(current) = current.filter(|&current| current < wanted) else { return };
+    let raised = maximum.map_or(wanted, |maximum| maximum.min(wanted)).max(current);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }) {
+        log::warn!("cannot raise the limit of open files from {current} to {raised}: {error}");
+    } else if raised < wanted {
+        let connections = raised - EXTRA_DESCRIPTORS;
+        log::warn!("{raised} open files are allowed: at most about {connections} connections");
+    }
+}

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!   Settings --> listeners (bound first, so that a port conflict fails before any data is touched)
-//!            --> beginning (a board without data bootstraps or joins)
+//!            --> startup   (a board without data bootstraps or joins)
 //!            --> member    (locks the data directory, reads the WAL and the database)
-//!            --> doors     (the client listeners; served on the main thread with the member's engine)
+//!            --> serving   (the listeners are served on the main thread with the member's engine)
 //!   SIGTERM  --> listeners close, requests in flight finish --> the member flushes --> exit
 //! ```
 //!
@@ -14,7 +14,7 @@ mod addresses;
 mod beginning;
 mod beside;
 mod bootstrap;
-#[cfg(feature = "gpio")]
+#[cfg_attr(not(feature = "gpio"), path = "no_devices.rs")]
 mod devices;
 mod elsewhere;
 mod held;
@@ -54,14 +54,17 @@ use solder_node::{
     peer::{PeerListener, Peers},
 };
 
-use self::{beginning::Beginning, held::Trouble, signals::Stop, waiting::Waiting};
+use self::{beginning::Beginning, devices::DeviceTasks, held::Trouble, signals::Stop, waiting::Waiting};
 use crate::{
     api::{Api, Monitor, send_alerts, watch_wear},
     config::Settings,
     http::{self, HttpServer, Listener},
 };
 
-pub use self::options::member as member_options;
+pub use self::options::member_options;
+
+/// The executor of the main thread, which runs the member's engine and all server tasks.
+type Executor = Rc<LocalExecutor<'static>>;
 
 /// The startup timeout to request from the service manager. Startup includes reading the WAL and the database.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
@@ -80,23 +83,24 @@ pub fn serve(settings: &Settings) -> Result<(), String> {
 
 fn try_serve(settings: &Settings) -> Result<(), Trouble> {
     let begun = Instant::now();
-    memory::give_back();
+    memory::tune_allocator();
     settings.warnings.iter().for_each(|warning| log::warn!("{warning}"));
-    options::raise_descriptors(settings.budget.connections_max);
+    memory::raise_open_file_limit(settings.budget.connections_max);
     let doors = Doors::bind(settings)?;
     let read_files = |files| https::Provided::read(files, settings.tls_policy);
     let provided = settings.client_tls.as_ref().map(read_files).transpose()?;
     let _sign = doors.tell_commands();
     notify::starting(START_TIMEOUT);
-    // Peer listeners are bound only after `beginning::of`. Until then, other boards get "connection refused"
-    // immediately instead of waiting for a timeout.
+    // Peer listeners are bound only after the board has bootstrapped or joined. Until then, other boards get
+    // "connection refused" immediately instead of waiting for a timeout.
     let is_first_start = !member::has_data(&settings.data_dir);
     let waiting = Waiting::at(&doors, settings);
     let Beginning { claim, mut options, trust, tls, listen, founding, ignored } =
         beginning::of(settings, &waiting)?;
     options.https.pin = settings.client_tls.as_ref().map(https::pin).transpose()?;
     let listeners = listen.iter().map(PeerListener::bind_early).collect::<Result<Vec<_>, _>>()?;
-    let missing = addresses::missing(doors.addresses().chain(listeners.iter().map(PeerListener::address)));
+    let bound = doors.http().map(Listener::address).chain(listeners.iter().map(PeerListener::address));
+    let missing: Vec<_> = bound.filter(|address| !is_own_address(address.ip())).collect();
     if !missing.is_empty() {
         log::warn!("{}", addresses::explain(&missing));
     }
@@ -178,8 +182,7 @@ struct Doors {
     clients: Vec<Listener>,
     metrics: Vec<Listener>,
     dns: Vec<Dns>,
-    #[cfg(feature = "gpio")]
-    pigpio: Vec<std::net::TcpListener>,
+    devices: DeviceTasks,
 }
 
 impl Doors {
@@ -192,8 +195,7 @@ impl Doors {
             clients: bind(&settings.listen_client)?,
             metrics: bind(&settings.listen_metrics)?,
             dns: services::bind(settings)?,
-            #[cfg(feature = "gpio")]
-            pigpio: devices::bind(settings)?,
+            devices: DeviceTasks::bind(settings)?,
         })
     }
 
@@ -205,29 +207,25 @@ impl Doors {
         served::tell(&addresses).inspect_err(|error| log::debug!("{problem}: {error}")).ok()
     }
 
-    fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        self.clients.iter().chain(&self.metrics).map(Listener::address)
+    /// The listeners that speak HTTP.
+    fn http(&self) -> impl Iterator<Item = &Listener> {
+        self.clients.iter().chain(&self.metrics)
     }
 
-    /// The addresses for clients that this board has now.
-    fn clients_here(&self) -> impl Iterator<Item = SocketAddr> {
-        self.clients.iter().map(Listener::address).filter(|address| is_own_address(address.ip()))
-    }
-
+    /// Starts the API and the background tasks, serves until a stop signal arrives, and then shuts them down in order.
     async fn serve(
         self,
         member: Member,
         provided: Option<https::Provided>,
         settings: Settings,
-        executor: Rc<LocalExecutor<'static>>,
+        executor: Executor,
         begun: Instant,
     ) {
-        let at: Vec<String> = self.clients_here().map(|address| url(&settings, address)).collect();
+        let at = client_urls(&self.clients, &settings);
         let api = Api::new(member.clone(), options::api(&settings));
         let (api, _services) = services::serve(api, self.dns, &member, &settings, &executor);
-        #[cfg(feature = "gpio")]
-        let (api, devices) = devices::serve(api, self.pigpio, &member, &settings, &executor);
-        let api = Rc::new(api);
+        let mut devices = self.devices;
+        let api = Rc::new(devices.start(api, &member, &settings, &executor));
         let monitor = Rc::new(Monitor(api.clone()));
         let wear = executor.spawn(watch_wear(api.clone()));
         let place = Place(settings.services.command_socket.clone());
@@ -251,7 +249,6 @@ impl Doors {
         notify::stopping();
         log::info!("stopping: answering what is under way");
         drop((watchdog, announcing, https, wear, alerts));
-        #[cfg(feature = "gpio")]
         devices.stop().await;
         stop.ask();
         for door in doors {
@@ -261,10 +258,11 @@ impl Doors {
     }
 }
 
-/// Formats one of this board's client addresses as a URL.
-fn url(settings: &Settings, address: SocketAddr) -> String {
-    let scheme = if settings.https_only.contains(&address) { "https" } else { "http" };
-    format!("{scheme}://{address}")
+/// Returns the URLs of the client listeners whose addresses this board has now.
+fn client_urls(listeners: &[Listener], settings: &Settings) -> Vec<String> {
+    let scheme = |address| if settings.https_only.contains(&address) { "https" } else { "http" };
+    let present = listeners.iter().map(Listener::address).filter(|address| is_own_address(address.ip()));
+    present.map(|address| format!("{}://{address}", scheme(address))).collect()
 }
 
 /// Starts accepting clients once the member is ready.
@@ -278,6 +276,7 @@ async fn open_clients(member: Member, server: Rc<HttpServer<Api>>, listeners: Ve
     server.run(stop.asked()).await;
 }
 
+/// Waits until a single-member cluster can serve linearizable reads. Returns immediately in a larger cluster.
 async fn until_ready(member: &Member) {
     while member.is_alone()
         && let Err(error) = member.read_barrier().await

@@ -1,13 +1,10 @@
 //! Converts the settings into the options of the member, the peer transport, the HTTP server and the API.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use solder_core::store;
 use solder_node::{join::Origin, member, peer};
 
+use super::{devices, storage};
 use crate::{api, config::Settings, http};
-
-/// File descriptors to allow in addition to client connections, for files, internal sockets and the like.
-const DESCRIPTORS_BESIDE: u64 = 64;
 
 /// The minimum disk space that the database preallocates beyond its used pages.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
@@ -15,23 +12,26 @@ const HEADROOM_BYTES_MIN: u64 = 8 << 20;
 /// The initial size of the database's memory map. It grows up to `Budget::db_map_bytes_max`.
 const MAP_BYTES: u64 = 64 << 20;
 
-/// The member's options.
-pub fn member(settings: &Settings) -> member::Options {
+/// Returns the options of the cluster member: its identity, its Raft timing, and the limits of its WAL and database.
+pub fn member_options(settings: &Settings) -> member::Options {
     let budget = &settings.budget;
-    let defaults = member::Options::new(&settings.data_dir);
     member::Options {
+        // The hash of a provided certificate is filled in later, once its file has been read.
         https: member::Https { port: settings.https_port(), pin: None, policy: settings.tls_policy },
         name: settings.name.clone(),
         is_default_name: settings.is_default_name,
         host_name: host_name(settings),
-        // A board that only lists its GPIO lines has no commands or wires to lose, so it does not count.
-        #[cfg(feature = "gpio")]
-        has_devices: settings.devices.as_ref().is_some_and(|own| own.is_all || !own.devices.is_empty()),
+        has_devices: devices::has_devices(settings),
         cluster_token: settings.cluster_token.clone(),
         peer_urls: settings.advertise_peer_urls.clone(),
         client_urls: settings.advertise_client_urls.clone(),
-        start: start(settings),
+        // How a board without data forms its first cluster. Joining an existing cluster overrides this later.
+        start: match settings.initial_cluster.len() {
+            0 | 1 => member::Start::Alone,
+            _ => member::Start::Together(settings.initial_cluster.clone()),
+        },
         force_new_cluster: settings.force_new_cluster,
+        // Unlike a flag, a config file or an environment variable still sets force-new-cluster at the next start.
         is_force_persistent: settings.force_source.is_some(),
         learners_max: settings.learners_max,
         autopilot: settings.is_autopilot_from_the_first.then(|| settings.autopilot.change()),
@@ -55,10 +55,12 @@ pub fn member(settings: &Settings) -> member::Options {
             headroom_bytes: HEADROOM_BYTES_MIN.max(2 * budget.pending_bytes_max),
         },
         slow_request: settings.slow_request,
+        // The peer addresses and autopilot settings that take effect once boards join by URL.
         reach: settings.reach.clone(),
         joining: settings.autopilot,
+        // Once the member has generated TLS keys, record which board they belong to, to detect a copied SD card.
         has_made_keys: Some(|folder, hardware| drop(Origin::of_member(folder, hardware))),
-        ..defaults
+        ..member::Options::new(&settings.data_dir)
     }
 }
 
@@ -69,13 +71,6 @@ fn host_name(settings: &Settings) -> Option<String> {
     name.filter(|name| !NONE.contains(&name.as_str()))
 }
 
-fn start(settings: &Settings) -> member::Start {
-    match settings.initial_cluster.len() {
-        0 | 1 => member::Start::Alone,
-        _ => member::Start::Together(settings.initial_cluster.clone()),
-    }
-}
-
 /// The options for connections to peers.
 pub(super) fn peers(tls: Option<peer::Tls>, opened: &member::Opened) -> peer::Options {
     let (cluster, member, incarnation) = opened.ids();
@@ -83,6 +78,7 @@ pub(super) fn peers(tls: Option<peer::Tls>, opened: &member::Opened) -> peer::Op
     peer::Options { tls, start, ..peer::Options::new(cluster, member, incarnation) }
 }
 
+/// Returns the options of an HTTP server. Without `certificate`, it never accepts TLS.
 pub(super) fn http(settings: &Settings, certificate: Option<http::Certificate>) -> http::Options {
     let limits = http::Limits { connections_max: settings.budget.connections_max, ..http::Limits::default() };
     http::Options {
@@ -94,6 +90,7 @@ pub(super) fn http(settings: &Settings, certificate: Option<http::Certificate>) 
     }
 }
 
+/// Returns the options of the API: request limits, the discovery service, authentication and SD card wear.
 pub(super) fn api(settings: &Settings) -> api::Options {
     api::Options {
         request_bytes_max: settings.request_bytes_max,
@@ -112,24 +109,10 @@ pub(super) fn api(settings: &Settings) -> api::Options {
 
 /// Returns the options for SD card wear. Writes are not counted if the data directory is in memory.
 fn wear(settings: &Settings) -> api::WearOptions {
-    let defaults = api::WearOptions::default();
-    let is_in_memory = super::storage::is_in_memory(&settings.data_dir);
+    let is_in_memory = storage::is_in_memory(&settings.data_dir);
     api::WearOptions {
         card_endurance_bytes: settings.card_endurance_bytes,
-        count: if is_in_memory { || None } else { defaults.count },
-    }
-}
-
-/// Raises the limit on open files, because each connection needs a descriptor. The soft limit is usually only 1024.
-pub(super) fn raise_descriptors(connections_max: usize) {
-    let wanted = connections_max as u64 + DESCRIPTORS_BESIDE;
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let Some(current) = current.filter(|&current| current < wanted) else { return };
-    let raised = maximum.map_or(wanted, |maximum| maximum.min(wanted)).max(current);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }) {
-        log::warn!("cannot raise the limit of open files from {current} to {raised}: {error}");
-    } else if raised < wanted {
-        let connections = raised - DESCRIPTORS_BESIDE;
-        log::warn!("{raised} open files are allowed: at most about {connections} connections");
+        // The function that reads how many bytes have been written to the disk.
+        count: if is_in_memory { || None } else { api::WearOptions::default().count },
     }
 }

@@ -2,13 +2,14 @@
 
 use std::rc::Rc;
 
-use smol::{LocalExecutor, Task};
+use smol::Task;
 use solder_edge::{
     dns::{self, Dns},
     services::{self, Catalogue, Handle, OwnNames},
 };
 use solder_node::member::{Cluster, Member};
 
+use super::Executor;
 use crate::{api::Api, config::Settings};
 
 /// Binds the DNS addresses. Failing to bind the default is not an error: another member on this machine may have it.
@@ -32,7 +33,7 @@ pub(super) fn serve(
     listeners: Vec<Dns>,
     member: &Member,
     settings: &Settings,
-    executor: &Rc<LocalExecutor<'static>>,
+    executor: &Executor,
 ) -> (Api, Vec<Task<()>>) {
     let cluster = Cluster::new(member);
     let (handle, requests) = Handle::new();

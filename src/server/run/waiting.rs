@@ -40,7 +40,15 @@ impl<'a> Waiting<'a> {
     pub(super) fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let executor = Rc::new(LocalExecutor::new());
         let stop = Stop::new();
-        let serving = self.serve(&executor, &stop);
+        let doors = self.doors.http().map(Listener::again).collect::<Result<Vec<_>, _>>();
+        let doors = doors.unwrap_or_else(|error| {
+            log::warn!("cannot tell clients that this board is waiting to join: {error}");
+            Vec::new()
+        });
+        let mut open = options::http(self.settings, None);
+        open.limits.stop_timeout = STOP_MAX;
+        let serving = http::serve(doors, open, self.page.clone(), executor.clone(), stop.clone().asked());
+        let serving = executor.spawn(serving);
         let done = async_io::block_on(executor.run(async {
             let done = work.await;
             stop.ask();
@@ -52,17 +60,7 @@ impl<'a> Waiting<'a> {
         done
     }
 
-    fn serve(&self, executor: &Rc<LocalExecutor<'static>>, stop: &Stop) -> smol::Task<()> {
-        let doors = self.doors.clients.iter().chain(&self.doors.metrics);
-        let doors = doors.map(Listener::again).collect::<Result<Vec<_>, _>>().unwrap_or_else(|error| {
-            log::warn!("cannot tell clients that this board is waiting to join: {error}");
-            Vec::new()
-        });
-        let mut open = options::http(self.settings, None);
-        open.limits.stop_timeout = STOP_MAX;
-        executor.spawn(http::serve(doors, open, self.page.clone(), executor.clone(), stop.clone().asked()))
-    }
-
+    /// Sets the reason that clients and `systemctl status` show.
     pub(super) fn say(&self, why: &str) {
         self.page.say(why);
         if self.told_at.get().is_none_or(|at| at.elapsed() >= TELL_EVERY) {

@@ -1,0 +1,24 @@
+//! Replaces `devices.rs` in a build without the `gpio` feature. It has the same interface, and does nothing.
+
+use solder_node::member::Member;
+
+use super::Executor;
+use crate::{api::Api, config::Settings};
+
+pub(super) fn has_devices(_: &Settings) -> bool {
+    false
+}
+
+pub(super) struct DeviceTasks;
+
+impl DeviceTasks {
+    pub(super) fn bind(_: &Settings) -> Result<DeviceTasks, String> {
+        Ok(DeviceTasks)
+    }
+
+    pub(super) fn start(&mut self, api: Api, _: &Member, _: &Settings, _: &Executor) -> Api {
+        api
+    }
+
+    pub(super) async fn stop(&self) {}
+}
