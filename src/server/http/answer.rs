@@ -2,7 +2,9 @@
 
 use std::io::Write;
 
-use super::{Head, status::reason};
+use http::StatusCode;
+
+use super::Head;
 
 /// The CORS headers that every response carries, as in etcd. `guard` decides which web pages are actually allowed.
 const STANDING: &[u8] = b"Access-Control-Allow-Headers: accept, content-type, authorization\r\n\
@@ -54,6 +56,13 @@ pub(super) fn write_head(out: &mut Vec<u8>, head: &Head<'_>, extent: Extent, aft
     });
 }
 
+/// Writes a complete response whose body is one line of plain text, and which closes the connection.
+pub(super) fn write_error(out: &mut Vec<u8>, status: u16, headers: &[(&str, &str)], text: &str) {
+    let head = Head { status, content_type: "text/plain; charset=utf-8", headers };
+    write_head(out, &head, Extent::Length(text.len() + 1), Afterwards::Close);
+    line(out, format_args!("{text}\n"));
+}
+
 pub(super) fn write_chunk_size(out: &mut Vec<u8>, bytes: usize) {
     line(out, format_args!("{bytes:x}\r\n"));
 }
@@ -74,4 +83,15 @@ fn header(out: &mut Vec<u8>, name: &str, value: &str) {
         }
     }
     out.extend_from_slice(b"\r\n");
+}
+
+/// Returns the reason phrase of a status (RFC 9110 section 15).
+fn reason(status: u16) -> &'static str {
+    match status {
+        // The `http` crate still has the phrase of RFC 7231.
+        413 => "Content Too Large",
+        // This status is nginx's. gRPC gateways use it for a cancelled call.
+        499 => "Client Closed Request",
+        _ => StatusCode::from_u16(status).ok().and_then(|code| code.canonical_reason()).unwrap_or("Unknown"),
+    }
 }

@@ -2,8 +2,10 @@
 
 use std::io;
 
+use solder_base::input::chunked::Chunked;
+
 use super::{
-    BodyError, Chunked,
+    BodyError,
     connection::Connection,
     limits::{BODY_BYTES_FREE, BUFFER_BYTES},
     link::Phase,
@@ -66,7 +68,7 @@ impl Connection {
     async fn read_into(&mut self, body: &mut Vec<u8>, bytes: usize) -> Result<(), BodyError> {
         let length = body.len() + bytes;
         while body.len() < length {
-            if body.len() == body.capacity() || body.capacity() == 0 {
+            if body.len() == body.capacity() {
                 let step = (length - body.len()).min(body.len().max(GROWTH_BYTES_MIN));
                 body.reserve_exact(step);
             }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   input:   processed | head | processed part of the body | unread: rest of the body, next requests
-//!                      ^head  ^                       at: --^
+//!                      ^head  ^                   cursor: --^
 //! ```
 //!
 //! A connection holds no buffer between requests. During a request the head (request line and headers) stays in the
@@ -18,8 +18,7 @@ use std::{
 use solder_base::system::{host_name, is_own_address};
 
 use super::{
-    BodyError, Closed, Handler, Head,
-    answer::{self, Afterwards, Extent},
+    BodyError, Closed, Handler, Head, answer,
     exchange::Exchange,
     guard::{Caller, Own, Refusal},
     head::{HeadError, RequestHead, parse_head},
@@ -113,7 +112,7 @@ pub(super) async fn run<H: Handler>(mut connection: Connection, handler: Rc<H>) 
 /// Returns whether another request may follow.
 async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handler: &H) -> bool {
     if let Err(refusal) = connection.check(&head, handler) {
-        Box::pin(connection.refuse(refusal.status(), &refusal.text())).await;
+        Box::pin(connection.refuse(refusal.status(), &refusal.to_string())).await;
         return false;
     }
     Room(connection.shared.clone()).wait_if_exhausted().await;
@@ -140,10 +139,8 @@ impl Connection {
 
     /// Returns true if the first byte must be inspected for TLS: there is a certificate, or this address requires TLS.
     fn may_use_tls(&self) -> bool {
-        self.shared
-            .handshakes
-            .as_ref()
-            .is_some_and(|handshakes| self.needs_tls || handshakes.config().is_some())
+        let handshakes = self.shared.handshakes.as_ref();
+        handshakes.is_some_and(|handshakes| self.needs_tls || handshakes.config().is_some())
     }
 
     /// Performs the TLS handshake if the client starts one. Returns `None` if the connection must be closed.
@@ -167,14 +164,6 @@ impl Connection {
             Some(why) => self.shared.warn("tls", format_args!("rejected the TLS client at {from}: {why}")),
             None => log::debug!("no TLS with the client at {from}: {error}"),
         }
-    }
-
-    pub(super) fn is_from_loopback(&self) -> bool {
-        self.ends.from.to_canonical().is_loopback()
-    }
-
-    pub(super) fn peer(&self) -> IpAddr {
-        self.ends.from
     }
 
     pub(super) fn enter(&self, phase: Phase) {
@@ -209,6 +198,7 @@ impl Connection {
         ahead
     }
 
+    /// Reads the next request head. Returns `None` if the connection ends or switches to HTTP/2.
     async fn next_request(&mut self) -> Option<RequestHead> {
         self.head = self.at..self.at;
         let mut parsed_at = 0;
@@ -392,12 +382,8 @@ impl Connection {
 
     /// Sends a plain-text error response, and closes the connection.
     async fn refuse(&self, status: u16, text: &str) {
-        let headers = &[("X-Content-Type-Options", "nosniff")];
-        let head = Head { status, content_type: "text/plain; charset=utf-8", headers };
         let mut out = self.shared.pool.take();
-        answer::write_head(&mut out, &head, Extent::Length(text.len() + 1), Afterwards::Close);
-        out.extend_from_slice(text.as_bytes());
-        out.push(b'\n');
+        answer::write_error(&mut out, status, &[("X-Content-Type-Options", "nosniff")], text);
         let sent = self.send(&mut [IoSlice::new(&out)]).await;
         self.shared.pool.give(out);
         if sent.is_ok() {
@@ -415,14 +401,13 @@ impl Connection {
         while rest > 0 && !self.shared.is_stopping() {
             buffer.clear();
             match self.link.try_read(&mut buffer) {
-                Ok(0) => break,
-                Ok(bytes) => rest = rest.saturating_sub(bytes),
+                Ok(bytes @ 1..) => rest = rest.saturating_sub(bytes),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     if self.link.readable().await.is_err() {
                         break;
                     }
                 }
-                Err(_) => break,
+                _ => break,
             }
         }
         self.shared.pool.give(buffer);

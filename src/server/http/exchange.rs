@@ -39,8 +39,8 @@ enum Body {
 
 /// One request and its response.
 pub struct Exchange<'a> {
-    connection: &'a mut Connection,
-    head: RequestHead,
+    pub(super) connection: &'a mut Connection,
+    pub(super) head: RequestHead,
     body: Body,
     answer: Answer,
     /// True if the connection closes after this exchange. The response tells the client.
@@ -75,12 +75,12 @@ impl<'a> Exchange<'a> {
 
     /// Does the client run on this board?
     pub fn is_from_here(&self) -> bool {
-        self.connection.is_from_loopback() && !self.is_forwarded()
+        self.peer().to_canonical().is_loopback() && !self.is_forwarded()
     }
 
     pub fn requester(&self) -> Requester<'_> {
         let headers = Headers::Http1(&self.head, self.connection.head_bytes());
-        Requester { headers, link: &self.connection.link, from: self.connection.peer() }
+        Requester { headers, link: &self.connection.link, from: self.peer() }
     }
 
     /// See [`Requester::is_forwarded`].
@@ -103,7 +103,7 @@ impl<'a> Exchange<'a> {
 
     /// The client's address.
     pub fn peer(&self) -> IpAddr {
-        self.connection.peer()
+        self.connection.ends.from
     }
 
     /// Reads the whole body. Later calls return an empty body. Sends `100 Continue` first if the client expects it.
@@ -165,14 +165,6 @@ impl<'a> Exchange<'a> {
     /// holding a share, the caller must not wait for another one.
     pub(crate) fn keep(&self, share: Option<Share>) {
         self.connection.link.keep(share);
-    }
-
-    pub(super) fn connection(&mut self) -> &mut Connection {
-        self.connection
-    }
-
-    pub(super) fn head(&self) -> &RequestHead {
-        &self.head
     }
 }
 
@@ -328,6 +320,7 @@ impl Exchange<'_> {
         !self.last && !self.connection.ended
     }
 
+    /// Responds with 500, because the handler has returned without a response.
     async fn confess(&mut self) -> Result<(), Closed> {
         log::error!("{} {} was not answered by its handler", self.method(), self.path());
         self.reply_and_close(Head { status: 500, content_type: "", headers: &[] }, b"").await

@@ -41,11 +41,21 @@ pub trait Own {
     fn names(&self) -> Vec<String>;
 }
 
-/// Why a request is refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why a request is rejected. The message is the body of the response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
+    #[error(
+        "this board does not answer to \"{0}\": use one of its own names or addresses, or add this one to --host-whitelist"
+    )]
     Host(String),
+    #[error("web pages of \"{0}\" may not use this board: if they should, name it in --cors")]
     Origin(String),
+}
+
+impl Refusal {
+    pub fn status(&self) -> u16 {
+        403
+    }
 }
 
 fn allows(list: &[String], is_it: impl Fn(&str) -> bool) -> bool {
@@ -106,30 +116,8 @@ impl Guard {
 
     fn check_origin(&self, origin: &[u8]) -> Result<(), Refusal> {
         let origin = String::from_utf8_lossy(origin).into_owned();
-        if allows(&self.origins, |one| one.trim_end_matches('/').eq_ignore_ascii_case(&origin)) {
-            Ok(())
-        } else {
-            Err(Refusal::Origin(origin))
-        }
-    }
-}
-
-impl Refusal {
-    pub fn status(&self) -> u16 {
-        403
-    }
-
-    pub fn text(&self) -> String {
-        match self {
-            Refusal::Host(name) => {
-                format!(
-                    "this board does not answer to \"{name}\": use one of its own names or addresses, or add this one to --host-whitelist"
-                )
-            }
-            Refusal::Origin(origin) => {
-                format!("web pages of \"{origin}\" may not use this board: if they should, name it in --cors")
-            }
-        }
+        let is_allowed = allows(&self.origins, |one| one.trim_end_matches('/').eq_ignore_ascii_case(&origin));
+        if is_allowed { Ok(()) } else { Err(Refusal::Origin(origin)) }
     }
 }
 
@@ -166,15 +154,10 @@ fn is_named(name: &str, own: &str) -> bool {
 pub(super) fn is_own(origin: &[u8], host: Option<&[u8]>, is_tls: bool) -> bool {
     let (scheme, port): (&[u8], &[u8]) = if is_tls { (b"https://", b":443") } else { (b"http://", b":80") };
     let without_default = |host: &[u8]| host.strip_suffix(port).unwrap_or(host).to_ascii_lowercase();
-    match (strip(origin, scheme), host) {
-        (Some(origin), Some(host)) => without_default(origin) == without_default(host),
-        _ => false,
-    }
-}
-
-fn strip<'a>(origin: &'a [u8], scheme: &[u8]) -> Option<&'a [u8]> {
-    let (found, rest) = origin.split_at_checked(scheme.len())?;
-    found.eq_ignore_ascii_case(scheme).then_some(rest)
+    let (Some((found, authority)), Some(host)) = (origin.split_at_checked(scheme.len()), host) else {
+        return false;
+    };
+    found.eq_ignore_ascii_case(scheme) && without_default(authority) == without_default(host)
 }
 
 #[cfg(test)]

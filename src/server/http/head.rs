@@ -16,18 +16,14 @@
 //! - a transfer coding other than `chunked`
 //! - a missing or repeated `Host`
 
-use std::mem::MaybeUninit;
+use std::{mem::MaybeUninit, ops::Range};
 
 use httparse::{Error, Header, ParserConfig, Status};
 
 use super::limits::HEADERS_MAX;
 
 /// A byte range within the head.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Span {
-    start: u32,
-    end: u32,
-}
+type Span = Range<u32>;
 
 /// Hashes a header name to one bit, using its length and its lowercased first letter. The bits of all headers form a
 /// Bloom filter, so most lookups of absent headers need no scan.
@@ -94,6 +90,7 @@ fn explain(error: Error) -> HeadError {
     }
 }
 
+/// Validates a syntactically complete head, and records the offsets of its parts.
 fn understand(head: &[u8], request: &httparse::Request<'_, '_>) -> Result<RequestHead, HeadError> {
     let (Some(method), Some(target), Some(version)) = (request.method, request.path, request.version) else {
         return Err(HeadError::Malformed("the request line is malformed"));
@@ -112,7 +109,7 @@ fn understand(head: &[u8], request: &httparse::Request<'_, '_>) -> Result<Reques
         method: span(head, method),
         path: span(head, path),
         query: query.map(|query| span(head, query)),
-        headers: Span { start: offset(headers_start), end: offset(head.len()) },
+        headers: offset(headers_start)..offset(head.len()),
         names: request.headers.iter().fold(0, |names, header| names | bit_of(header.name.as_bytes())),
         framing: meaning.framing()?,
         is_http_1_0,
@@ -129,7 +126,7 @@ fn lines_end_with_cr_lf(head: &[u8]) -> bool {
 /// Returns the byte range of `part`, which must be a slice of `head`.
 fn span(head: &[u8], part: &str) -> Span {
     let start = part.as_ptr() as usize - head.as_ptr() as usize;
-    Span { start: offset(start), end: offset(start + part.len()) }
+    offset(start)..offset(start + part.len())
 }
 
 fn offset(at: usize) -> u32 {
@@ -275,12 +272,12 @@ impl RequestHead {
     }
 
     pub fn method<'b>(&self, head: &'b [u8]) -> &'b str {
-        text(head, self.method)
+        text(head, &self.method)
     }
 
     /// The path without the query, still percent-encoded.
     pub fn path<'b>(&self, head: &'b [u8]) -> &'b str {
-        match text(head, self.path) {
+        match text(head, &self.path) {
             "" => "/",
             path => path,
         }
@@ -288,7 +285,7 @@ impl RequestHead {
 
     /// The text after the question mark, still percent-encoded.
     pub fn query<'b>(&self, head: &'b [u8]) -> Option<&'b str> {
-        self.query.map(|query| text(head, query))
+        self.query.as_ref().map(|query| text(head, query))
     }
 
     /// The value of the first header with this name, ignoring case.
@@ -296,7 +293,7 @@ impl RequestHead {
         if self.names & bit_of(name.as_bytes()) == 0 {
             return None;
         }
-        let (name, mut rest) = (name.as_bytes(), bytes(head, self.headers));
+        let (name, mut rest) = (name.as_bytes(), bytes(head, &self.headers));
         // Every request looks up several headers, so skip other lines without parsing them.
         while let Some(end) = memchr::memchr(b'\n', rest) {
             let line = &rest[..end];
@@ -309,10 +306,10 @@ impl RequestHead {
     }
 }
 
-fn bytes(head: &[u8], span: Span) -> &[u8] {
+fn bytes<'b>(head: &'b [u8], span: &Span) -> &'b [u8] {
     &head[span.start as usize..span.end as usize]
 }
 
-fn text(head: &[u8], span: Span) -> &str {
+fn text<'b>(head: &'b [u8], span: &Span) -> &'b str {
     str::from_utf8(bytes(head, span)).expect("the parser took it for text")
 }

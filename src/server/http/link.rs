@@ -14,7 +14,7 @@ use async_io::Async;
 use rustix::{
     buffer::spare_capacity,
     io::{read, retry_on_intr},
-    net::{self, SendAncillaryBuffer, SendFlags, Shutdown},
+    net::{self, SendFlags, Shutdown},
 };
 use solder_base::budget::Share;
 
@@ -107,8 +107,7 @@ impl Link {
     pub(super) fn keep(&self, share: Option<Share>) {
         self.seen.set(None);
         // Drop the old share after the borrow has ended, because dropping it wakes other tasks.
-        let before = self.share.replace(share);
-        drop(before);
+        drop(self.share.replace(share));
     }
 
     pub(super) fn has_share(&self) -> bool {
@@ -147,10 +146,9 @@ impl Link {
         if !matches!(self.phase(), Phase::Body | Phase::Write) {
             return;
         }
-        let moved = self.moved.get() + bytes;
-        let enough = moved >= PROGRESS_BYTES_MIN;
-        self.moved.set(if enough { 0 } else { moved });
-        if enough {
+        self.moved.set(self.moved.get() + bytes);
+        if self.moved.get() >= PROGRESS_BYTES_MIN {
+            self.moved.set(0);
             self.since_ms.set(None);
         }
     }
@@ -232,29 +230,21 @@ impl Link {
 
     /// With TLS, `try_flush` must follow.
     pub(super) fn try_write(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        if let Some(session) = &mut *self.tls.borrow_mut() {
-            let bytes = session.write(self.socket.get_ref(), parts)?;
-            self.progress(bytes);
-            return Ok(bytes);
-        }
-        // NOSIGNAL avoids SIGPIPE, regardless of how the process handles that signal.
-        let bytes = retry_on_intr(|| match parts {
-            [part] => net::send(&self.socket, part, SendFlags::NOSIGNAL),
-            _ => {
-                let mut control = SendAncillaryBuffer::default();
-                net::sendmsg(&self.socket, parts, &mut control, SendFlags::NOSIGNAL)
-            }
-        })?;
+        let bytes = match &mut *self.tls.borrow_mut() {
+            Some(session) => session.write(self.socket.get_ref(), parts)?,
+            // NOSIGNAL avoids SIGPIPE, regardless of how the process handles that signal.
+            None => retry_on_intr(|| match parts {
+                [part] => net::send(&self.socket, part, SendFlags::NOSIGNAL),
+                _ => net::sendmsg(&self.socket, parts, &mut Default::default(), SendFlags::NOSIGNAL),
+            })?,
+        };
         self.progress(bytes);
         Ok(bytes)
     }
 
     /// Sends encrypted bytes that the socket did not take yet.
     pub(super) fn try_flush(&self) -> io::Result<()> {
-        match &mut *self.tls.borrow_mut() {
-            Some(session) => session.flush(self.socket.get_ref()),
-            None => Ok(()),
-        }
+        self.tls.borrow_mut().as_mut().map_or(Ok(()), |session| session.flush(self.socket.get_ref()))
     }
 
     pub(super) fn is_tls(&self) -> bool {
@@ -272,6 +262,7 @@ impl Link {
         Ok((seen > 0).then_some(first[0]))
     }
 
+    /// Performs the TLS handshake. All later I/O is encrypted.
     pub(super) async fn secure(&self, by: &Handshakes) -> io::Result<()> {
         let session = Session::accept(&self.socket, by).await?;
         *self.tls.borrow_mut() = Some(session);

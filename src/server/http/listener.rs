@@ -80,16 +80,9 @@ fn tune(socket: &TcpListener) -> io::Result<()> {
 #[allow(unsafe_code)]
 fn limit_unsent(socket: &TcpListener) -> io::Result<()> {
     let (value, size) = (UNSENT_BYTES_MAX, size_of::<libc::c_int>() as libc::socklen_t);
+    let (fd, pointer) = (socket.as_raw_fd(), (&raw const value).cast::<libc::c_void>());
     // SAFETY: the socket is open, and the kernel reads `size` bytes of `value`.
-    let result = unsafe {
-        libc::setsockopt(
-            socket.as_raw_fd(),
-            libc::IPPROTO_TCP,
-            libc::TCP_NOTSENT_LOWAT,
-            (&raw const value).cast::<libc::c_void>(),
-            size,
-        )
-    };
+    let result = unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, pointer, size) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 

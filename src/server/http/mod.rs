@@ -1,11 +1,13 @@
 //! The HTTP server. HTTP/1.1 is implemented here on top of httparse. HTTP/2, for gRPC, uses the h2 crate.
 //!
 //! ```text
-//!   listener -> server -- a task for each --> connection -> Handler
-//!                 |                            |    ^  head, chunked, guard   pure
-//!                 |                            +-- http2, if the client begins with its preface --> Handler::handle_stream
-//!              sweeper: closes slow ones     link   +- exchange, body, websocket
+//!   listener --> server --a task for each client--> connection --an Exchange for each request--> Handler::handle
+//!                  |                                    '--> http2, after its preface --> Handler::handle_stream
+//!               sweeper: closes slow connections
 //! ```
+//!
+//! `socket` does the I/O, plain or TLS. `head`, `guard` and `response` parse, check and serialize without I/O. `body`
+//! and `websocket` extend an exchange.
 //!
 //! - Anything that two parsers could read differently is refused, never repaired.
 //! - An idle connection holds no buffer. The limits are defined in `limits`.
@@ -30,13 +32,12 @@ mod pool;
 mod requester;
 mod server;
 mod shared;
-mod status;
 mod sweeper;
 mod tls;
 mod websocket;
 
 pub use exchange::Exchange;
-pub use guard::{Caller, Guard, Own, Refusal};
+pub use guard::{Caller, Guard, Own};
 pub use head::{Framing, HeadError, RequestHead, parse_head};
 #[cfg(feature = "grpc")]
 pub use http2::{Pace, Stream};
@@ -45,8 +46,8 @@ pub use listener::Listener;
 pub use requester::Requester;
 pub use server::{HttpServer, serve};
 pub use shared::Room;
-pub use solder_base::input::chunked::{BadChunk, Chunked, Piece};
-pub use solder_base::input::percent::{BadEscape, decode_path, decode_query};
+pub use solder_base::input::chunked::{BadChunk, Chunked};
+pub use solder_base::input::percent::{decode_path, decode_query};
 pub use tls::Certificate;
 pub use websocket::WebSocket;
 

@@ -10,21 +10,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_io::Async;
+use async_io::{Async, Timer};
 use futures_lite::future::{or, yield_now};
 use smol::{LocalExecutor, Task};
-use solder_base::logging::RateLimit;
+use solder_base::{logging::RateLimit, signal::within};
 
 #[cfg(feature = "grpc")]
 use super::http2;
 use super::{
-    Handler, Listener,
-    answer::{self, Afterwards, Extent},
+    Handler, Listener, answer,
     connection::{self, Connection, Ends},
     limits::Options,
     link::Link,
     shared::Shared,
-    sweeper::{pause, sweep},
+    sweeper::sweep,
 };
 
 /// The most connections that are accepted before other tasks get their turn.
@@ -65,7 +64,7 @@ impl<H: Handler> HttpServer<H> {
         or(stop, sweep(shared)).await;
         drop(self.accepting.take());
         shared.stop();
-        or(all_gone(shared), or(pause(shared.limits.stop_timeout), sweep(shared))).await;
+        within(shared.limits.stop_timeout, or(all_gone(shared), sweep(shared))).await;
         for link in shared.links.borrow().values() {
             link.cut();
         }
@@ -119,10 +118,11 @@ async fn recover(listener: &Listener, error: &io::Error, told: &mut RateLimit) {
         if let Some(left_out) = told.may(Instant::now()) {
             log::warn!("accepting on {}: {error}; trying again in {PAUSE:?}{left_out}", listener.address());
         }
-        pause(PAUSE).await;
+        Timer::after(PAUSE).await;
     }
 }
 
+/// Spawns the task that serves an accepted connection, or rejects the client if there are too many connections.
 fn welcome<H: Handler>(
     socket: Async<TcpStream>,
     (from, needs_tls): (IpAddr, bool),
@@ -154,11 +154,8 @@ fn welcome<H: Handler>(
 
 /// Sends a 503 response, if that is possible without blocking.
 fn turn_away(socket: &Async<TcpStream>) {
-    let head = super::Head { status: 503, content_type: "text/plain; charset=utf-8", headers: &[] };
-    let text = b"too many connections\n";
     let mut out = Vec::new();
-    answer::write_head(&mut out, &head, Extent::Length(text.len()), Afterwards::Close);
-    out.extend_from_slice(text);
+    answer::write_error(&mut out, 503, &[], "too many connections");
     let _ = (&mut socket.get_ref()).write(&out);
     let _ = socket.get_ref().shutdown(std::net::Shutdown::Write);
 }

@@ -3,8 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
-use futures_lite::future::or;
+use solder_base::signal::within;
 
 use super::shared::{Shared, sweep_step_ms};
 
@@ -16,13 +15,9 @@ pub(super) async fn sweep(shared: &Shared) {
         shared.sweep_after_ms.set(step_ms);
         match step_ms {
             u64::MAX => shared.sweep_now.raised().await,
-            _ => or(pause(Duration::from_millis(step_ms)), shared.sweep_now.raised()).await,
+            _ => _ = within(Duration::from_millis(step_ms), shared.sweep_now.raised()).await,
         }
     }
-}
-
-pub(super) async fn pause(time: Duration) {
-    Timer::after(time).await;
 }
 
 /// Closes the connections that have timed out. Returns the milliseconds until the next pass.
@@ -32,9 +27,8 @@ fn sweep_once(shared: &Shared, now_ms: u64) -> u64 {
         let Some(timeout) = link.phase().timeout(&shared.limits) else { continue };
         let is_wanted = link.has_rest.get() && !shared.has_room();
         let timeout = if is_wanted { timeout / shared.shortage_factor() } else { timeout };
-        if u128::from(link.waited_ms(now_ms)) >= timeout.as_millis()
-            || link.is_too_slow(now_ms, &shared.limits)
-        {
+        let is_expired = u128::from(link.waited_ms(now_ms)) >= timeout.as_millis();
+        if is_expired || link.is_too_slow(now_ms, &shared.limits) {
             link.cut();
         } else {
             step_ms = step_ms.min(sweep_step_ms(link.phase(), &shared.limits));

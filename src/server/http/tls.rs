@@ -60,10 +60,8 @@ impl Handshakes {
             return Ok(steps);
         }
         let (steps, asked) = bounded(WAITING_MAX);
-        thread::Builder::new()
-            .name("handshakes".into())
-            .stack_size(STACK_BYTES)
-            .spawn(move || compute(&asked))?;
+        let builder = thread::Builder::new().name("handshakes".into()).stack_size(STACK_BYTES);
+        builder.spawn(move || compute(&asked))?;
         Ok(self.steps.get_or_init(|| steps))
     }
 

@@ -56,15 +56,11 @@ impl Exchange<'_> {
     pub async fn websocket(&mut self, message_bytes_max: usize) -> Result<WebSocket<'_>, Closed> {
         match self.accept_key() {
             Ok(key) => {
-                let headers = [
-                    ("Upgrade", "websocket"),
-                    ("Sec-WebSocket-Accept", &*key),
-                    ("Sec-WebSocket-Protocol", BEARER),
-                ];
+                let (upgrade, accept) = (("Upgrade", "websocket"), ("Sec-WebSocket-Accept", &*key));
+                let headers = [upgrade, accept, ("Sec-WebSocket-Protocol", BEARER)];
                 // A browser closes the connection unless the server selects one of the subprotocols it offered.
-                let chosen =
-                    if self.requester().socket_token().is_some() { &headers[..] } else { &headers[..2] };
-                self.switch(chosen).await?;
+                let offers_bearer = self.requester().socket_token().is_some();
+                self.switch(if offers_bearer { &headers } else { &headers[..2] }).await?;
             }
             Err((status, text)) => {
                 let headers = &[("Sec-WebSocket-Version", "13")];
@@ -78,7 +74,8 @@ impl Exchange<'_> {
             .write_buffer_size(0)
             .max_message_size(Some(message_bytes_max))
             .max_frame_size(Some(message_bytes_max));
-        let (wire, ahead) = Wire::of(self.connection());
+        let ahead = self.connection.take_input();
+        let wire = Wire { connection: self.connection, waiting: Phase::Waiting, come: 0 };
         let stream = WebSocketStream::from_partially_read(wire, ahead, Role::Server, Some(config)).await;
         Ok(WebSocket { stream: Box::new(stream) })
     }
@@ -91,7 +88,7 @@ impl Exchange<'_> {
         if self.header("sec-websocket-version") != Some(b"13") {
             return Err((426, b"this is WebSocket of version 13\n"));
         }
-        if self.head().framing != Framing::Length(0) || self.head().is_http_1_0 {
+        if self.head.framing != Framing::Length(0) || self.head.is_http_1_0 {
             return Err((400, b"a WebSocket begins with HTTP/1.1 and without a body\n"));
         }
         match self.header("sec-websocket-key") {
@@ -188,13 +185,7 @@ struct Wire<'a> {
     come: usize,
 }
 
-impl<'a> Wire<'a> {
-    /// Returns the connection and the bytes that the client has already sent.
-    fn of(connection: &'a mut Connection) -> (Wire<'a>, Vec<u8>) {
-        let ahead = connection.take_input();
-        (Wire { connection, waiting: Phase::Waiting, come: 0 }, ahead)
-    }
-
+impl Wire<'_> {
     fn is_stopping(&self) -> bool {
         self.connection.shared.is_stopping()
     }
@@ -206,6 +197,7 @@ impl<'a> Wire<'a> {
         self.connection.enter(self.waiting);
     }
 
+    /// The close frame has been sent. From now on, the client has only the linger timeout to respond.
     fn last_words(&mut self) {
         self.waiting = Phase::Linger;
         self.connection.enter(Phase::Linger);

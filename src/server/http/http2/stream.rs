@@ -30,6 +30,7 @@ const TOO_MANY_CONNECTIONS: &str =
 const TOO_MANY_STREAMS: &str =
     "too many open gRPC calls: close some watches, or raise the server's --max-connections";
 
+/// The handler's interface to one HTTP/2 request. It accounts for the memory that the request and response hold.
 pub struct Stream {
     head: Parts,
     input: RecvStream,
@@ -53,21 +54,10 @@ impl Stream {
     ) -> Stream {
         let (head, input) = request.into_parts();
         let head_bytes: usize = head.headers.values().map(|value| 64 + value.len()).sum();
-        let slot = session
-            .shared
-            .http2
-            .streams
-            .try_share(STREAM_BYTES + head_bytes.saturating_sub(USUAL_HEAD_BYTES));
-        Stream {
-            head,
-            input,
-            held: Vec::new(),
-            response,
-            output: None,
-            session,
-            slot,
-            share: RefCell::default(),
-        }
+        let cost = STREAM_BYTES + head_bytes.saturating_sub(USUAL_HEAD_BYTES);
+        let slot = session.shared.http2.streams.try_share(cost);
+        let (held, share) = Default::default();
+        Stream { head, input, held, response, output: None, session, slot, share }
     }
 
     /// Fails with a reason if the server is too busy for this call. Long-lived calls may use only three quarters of the
@@ -85,11 +75,8 @@ impl Stream {
     }
 
     pub fn requester(&self) -> Requester<'_> {
-        Requester {
-            headers: Headers::Http2(&self.head.headers),
-            link: &self.session.link,
-            from: self.session.from,
-        }
+        let Session { link, from, .. } = &*self.session;
+        Requester { headers: Headers::Http2(&self.head.headers), link, from: *from }
     }
 
     pub fn method(&self) -> &str {
@@ -117,11 +104,9 @@ impl Stream {
 
     /// Shrinks the reservation made by `wait_for_body` to what a body of this size needs.
     pub(crate) fn shrink_body(&self, bytes: usize) {
-        self.share
-            .borrow_mut()
-            .iter_mut()
-            .filter_map(Rc::get_mut)
-            .for_each(|share| share.shrink_to(2 * bytes));
+        if let Some(share) = self.share.borrow_mut().as_mut().and_then(Rc::get_mut) {
+            share.shrink_to(2 * bytes);
+        }
     }
 
     /// Waits until memory is reserved for a large request. Cancel-safe.
