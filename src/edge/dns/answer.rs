@@ -8,7 +8,7 @@ use domain::{
         CharStr, Message, MessageBuilder, Name, ParsedName, Question, Rtype, Serial, StaticCompressor, Ttl,
         iana::{Class, Opcode, OptRcode, Rcode},
         message_builder::{AdditionalBuilder, AnswerBuilder, PushError},
-        name::ToLabelIter as _,
+        name::{Label, ToLabelIter as _},
         opt::{Opt, OptRecord},
         wire::ParseError,
     },
@@ -82,8 +82,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Query<'_>, Vec<u8>> {
     if edns.is_some_and(|edns| edns.version > 0) {
         return Err(refused(OptRcode::BADVERS));
     }
-    let text =
-        |label: &domain::base::name::Label| String::from_utf8_lossy(label.as_slice()).to_ascii_lowercase();
+    let text = |label: &Label| String::from_utf8_lossy(label.as_slice()).to_ascii_lowercase();
     let labels: Vec<String> =
         question.qname().iter_labels().filter(|label| !label.is_root()).map(text).collect();
     match wanted(&labels) {
@@ -185,6 +184,7 @@ impl Query<'_> {
             Rtype::ANY => &[Rtype::A, Rtype::AAAA, Rtype::SRV, Rtype::TXT, Rtype::SOA][..],
             kind => &[kind],
         };
+        let is_zone = self.wanted == Wanted::Zone;
         let instances = || records.instances.iter();
         for kind in kinds {
             match *kind {
@@ -202,12 +202,8 @@ impl Query<'_> {
                 Rtype::TXT => {
                     instances().filter_map(text_data).try_for_each(|text| answer.push((name, TTL, text)))?
                 }
-                Rtype::SOA if self.wanted == Wanted::Zone => {
-                    answer.push((name, TTL, start_of_authority()))?
-                }
-                Rtype::NS if self.wanted == Wanted::Zone => {
-                    answer.push((name, TTL, Ns::new(zone("localhost"))))?
-                }
+                Rtype::SOA if is_zone => answer.push((name, TTL, start_of_authority()))?,
+                Rtype::NS if is_zone => answer.push((name, TTL, Ns::new(zone("localhost"))))?,
                 _ => {}
             }
         }
@@ -230,6 +226,7 @@ fn add_target(additional: &mut AdditionalBuilder<Target>, found: &Found) -> Resu
     }
 }
 
+/// Returns the name `below.solder.internal`, or the zone's own name if `below` is empty.
 fn zone(below: &str) -> Name<Vec<u8>> {
     let text = if below.is_empty() { ZONE.join(".") } else { format!("{below}.{}", ZONE.join(".")) };
     named(&text)
@@ -244,6 +241,7 @@ fn start_of_authority() -> Soa<Name<Vec<u8>>> {
     Soa::new(zone("localhost"), zone("root"), Serial(1), TTL, TTL, TTL, TTL)
 }
 
+/// Returns the target of an instance's SRV record: the name of its address, or else of its board.
 fn target(found: &Found) -> Name<Vec<u8>> {
     match found.instance.place() {
         Some(place) => named(&name_of(place.ip())),

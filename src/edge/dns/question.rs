@@ -36,7 +36,7 @@ pub(super) fn wanted(labels: &[String]) -> Option<Wanted> {
     Some(match labels[..] {
         [] => Wanted::Zone,
         [board, "board"] => Wanted::Board(board.to_owned()),
-        [address, "addr"] => self::address(address).map_or(Wanted::Nothing, Wanted::Address),
+        [address, "addr"] => parse_address(address).map_or(Wanted::Nothing, Wanted::Address),
         [name, protocol @ ("_tcp" | "_udp")] => match name.strip_prefix('_') {
             Some(name) => service(name, None, Some(protocol == "_udp")),
             None => Wanted::Nothing,
@@ -49,7 +49,7 @@ pub(super) fn wanted(labels: &[String]) -> Option<Wanted> {
     })
 }
 
-fn address(text: &str) -> Option<IpAddr> {
+fn parse_address(text: &str) -> Option<IpAddr> {
     match text.len() {
         8 => u32::from_str_radix(text, 16).ok().map(|bits| Ipv4Addr::from_bits(bits).into()),
         32 => u128::from_str_radix(text, 16).ok().map(|bits| Ipv6Addr::from_bits(bits).into()),

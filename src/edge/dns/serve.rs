@@ -27,6 +27,7 @@ const WAITING_MAX: usize = 64;
 
 /// The maximum number of TCP connections. A client needs only one, briefly.
 const CONNECTIONS_MAX: usize = 32;
+/// The longest time that a TCP connection may stay open.
 const CONNECTION: Duration = Duration::from_secs(10);
 
 /// The pause after an operating system error, such as too many open files.
@@ -73,24 +74,22 @@ pub async fn serve(
 
 async fn serve_udp(server: &Rc<Server>, socket: Rc<Async<UdpSocket>>) {
     let mut buffer = vec![0; QUERY_BYTES_MAX];
+    // Each pending query holds a clone, so the reference count is their number.
     let waiting = Rc::new(());
     loop {
         let Ok((length, from)) = socket.recv_from(&mut buffer).await else {
             Timer::after(PAUSE).await;
             continue;
         };
-        // A current board probes no instances, so it responds immediately.
+        // A board that is up to date with the cluster probes no instances, so it responds immediately.
         if server.cluster.is_current() {
-            let answer = server.answer(&buffer[..length], false).await;
-            send(&socket, &answer, from).await;
+            send(&socket, &server.answer(&buffer[..length], false).await, from).await;
         } else if Rc::strong_count(&waiting) <= WAITING_MAX {
-            let (server, socket, query, one) =
-                (server.clone(), socket.clone(), buffer[..length].to_vec(), waiting.clone());
-            let executor = server.executor.clone();
+            let (server, socket, permit) = (server.clone(), socket.clone(), waiting.clone());
+            let (executor, query) = (server.executor.clone(), buffer[..length].to_vec());
             let answering = async move {
-                let answer = server.answer(&query, false).await;
-                send(&socket, &answer, from).await;
-                drop(one);
+                send(&socket, &server.answer(&query, false).await, from).await;
+                drop(permit);
             };
             executor.spawn(answering).detach();
         }
@@ -105,6 +104,7 @@ async fn send(socket: &Async<UdpSocket>, answer: &[u8], to: SocketAddr) {
 }
 
 async fn serve_tcp(server: &Rc<Server>, listener: &Async<TcpListener>) {
+    // Each connection holds a clone, so the reference count is their number.
     let connected = Rc::new(());
     loop {
         let Ok((stream, _)) = listener.accept().await else {

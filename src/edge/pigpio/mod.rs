@@ -2,9 +2,9 @@
 //! board or of another board.
 //!
 //! ```text
-//!   TCP --Call--> Session --PinCall--> Pins --+--> Here:  the agent of this board's devices
-//!                    ^                        '--> There: the keys of another board's devices
-//!                    '--Report-- Notifier <------ levels
+//!   TCP --PigpioRequest--> PigpioSession --PinCall--> PinBackend --+--> Local:  the agent of this board's devices
+//!                               ^                                  '--> Remote: the keys of another board's devices
+//!                               '--Notification-- Notifier <------ levels
 //! ```
 //!
 //! - Writes take effect immediately, and a later read returns the written level. The level is published to the cluster
@@ -63,6 +63,7 @@ pub async fn serve(
         let server = server.clone();
         async move { server.notify().await }
     });
+    // Each connection holds a clone, so the reference count is their number.
     let guests = Rc::new(());
     loop {
         let (stream, from) = match listener.accept().await {

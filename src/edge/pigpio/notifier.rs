@@ -110,6 +110,7 @@ impl Notifier {
         self.state.borrow_mut().handles.remove(&handle).is_some()
     }
 
+    /// Sets the lines that a handle watches. Returns false if there is no such handle.
     pub(super) fn watch(&self, handle: u32, lines: Levels) -> bool {
         let mut state = self.state.borrow_mut();
         let found = state.handles.get_mut(&handle).map(|handle| {
@@ -142,8 +143,7 @@ impl Notifier {
             self.changed(levels);
         }
         let (now, tick) = (Instant::now(), self.tick());
-        let mut state = self.state.borrow_mut();
-        let State { levels, handles, .. } = &mut *state;
+        let State { levels, handles, .. } = &mut *self.state.borrow_mut();
         for handle in handles.values_mut().filter(|handle| handle.is_behind) {
             handle.tell(now, Report { flags: 0, tick, levels: *levels });
         }
@@ -165,6 +165,7 @@ impl Notifier {
         }
     }
 
+    /// Returns when the next watchdog or keep-alive report is due.
     fn next(&self) -> Option<Instant> {
         let state = self.state.borrow();
         let watched = state.handles.values().filter(|handle| handle.lines != 0);
@@ -174,14 +175,13 @@ impl Notifier {
 
     fn changed(&self, levels: Levels) {
         let (now, tick) = (Instant::now(), self.tick());
-        let mut state = self.state.borrow_mut();
-        let moved = std::mem::replace(&mut state.levels, levels) ^ levels;
-        for (line, dog) in &mut state.watchdogs {
+        let State { levels: current, handles, watchdogs, unwatched } = &mut *self.state.borrow_mut();
+        let moved = std::mem::replace(current, levels) ^ levels;
+        for (line, dog) in watchdogs {
             if moved >> line & 1 == 1 {
                 dog.changed = now;
             }
         }
-        let State { handles, unwatched, .. } = &mut *state;
         for handle in handles.values_mut() {
             if handle.compares && moved & !handle.lines != 0 {
                 handle.is_behind = true;
@@ -196,8 +196,7 @@ impl Notifier {
     /// Sends the watchdog and keep-alive reports that are due.
     fn look(&self) {
         let (now, tick) = (Instant::now(), self.tick());
-        let mut state = self.state.borrow_mut();
-        let State { levels, handles, watchdogs, .. } = &mut *state;
+        let State { levels, handles, watchdogs, .. } = &mut *self.state.borrow_mut();
         for (line, dog) in watchdogs {
             if dog.changed + dog.timeout <= now {
                 dog.changed = now;

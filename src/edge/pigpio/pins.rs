@@ -33,6 +33,7 @@ const CLAIM: Duration = Duration::from_secs(3);
 /// output again.
 const TURN: Duration = Duration::from_secs(2);
 
+/// The lines that one pigpio listener serves.
 pub enum Pins {
     Here(Handle),
     There(Rc<Elsewhere>),
@@ -271,17 +272,17 @@ impl Elsewhere {
         Ok(())
     }
 
+    /// Applies a changed device key to the cache, and wakes the calls that wait for a report.
     fn hear(&self, record: &RevRecord) {
         let Some((device, Part::Info)) = DeviceName::of_key(&record.key) else { return };
         // An offline board keeps its last known levels.
         let Some(info) = Report::parse(&record.value) else { return };
         let number = |line: &str| line.strip_prefix("GPIO").and_then(|line| line.parse().ok());
         if let (Some(line), Ok(state)) = (number(&info.device.line), level(&info.state)) {
-            let is_on = Level::is_on(state);
             let known = Known {
                 name: device.name,
                 is_output: info.device.direction == "output",
-                is_on,
+                is_on: state.is_on(),
                 set: Revision(i64::try_from(info.set).unwrap_or_default()),
                 is_written: false,
             };

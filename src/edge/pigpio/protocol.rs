@@ -39,19 +39,19 @@ pub(super) struct Call {
     pub(super) command: u32,
     pub(super) p1: u32,
     pub(super) p2: u32,
+    /// The length of the data that follows the request.
     pub(super) extension: u32,
 }
 
 impl Call {
     /// Returns `None` if the bytes are not a pigpio request.
     pub(super) fn parse(bytes: &[u8; CALL_BYTES]) -> Option<Call> {
-        let word = |place: usize| {
-            u32::from_le_bytes([bytes[place], bytes[place + 1], bytes[place + 2], bytes[place + 3]])
-        };
-        let call = Call { command: word(0), p1: word(4), p2: word(8), extension: word(12) };
+        let word = |index: usize| u32::from_le_bytes(bytes.as_chunks().0[index]);
+        let call = Call { command: word(0), p1: word(1), p2: word(2), extension: word(3) };
         (call.command <= COMMAND_MAX && call.extension <= EXTENSION_MAX).then_some(call)
     }
 
+    /// Encodes the response to this request.
     pub(super) fn answer(&self, result: i32) -> [u8; CALL_BYTES] {
         let mut bytes = [0; CALL_BYTES];
         for (place, word) in [self.command, self.p1, self.p2, result as u32].into_iter().enumerate() {

@@ -131,6 +131,7 @@ impl Server {
             // Report the call's changes before responding, because the caller may watch the same line next.
             self.notifier.catch_up();
             yield_now().await;
+            // These commands set the mode, pull or filter of a line, or read it.
             let may_watch_next = matches!(call.command, 0 | 2 | 3 | 97);
             if may_watch_next && self.notifier.unwatched() != unwatched {
                 Timer::after(TAKING).await;
@@ -139,8 +140,10 @@ impl Server {
         }
     }
 
+    /// Executes a request. Returns its result, or a pigpio error code. Comments give the command names from `pigpio.h`.
     async fn answer(&self, call: &Call, extension: &[u8], session: &mut Session) -> Result<i32, i32> {
         let Call { command, p1, p2, .. } = *call;
+        // Check the line number of the commands that take one.
         match command {
             0..=4 if p1 >= LINES => return Err(errors::BAD_GPIO),
             5..=9 | 22..=24 | 37 | 83 | 84 | 97 | 98 if p1 >= LINES_OF_USERS => {
@@ -149,66 +152,93 @@ impl Server {
             _ => {}
         }
         match command {
+            // MODES: set the mode
             0 => self.set_mode(p1, p2, session).await,
+            // MODEG: get the mode
             1 if session.closed.contains(&p1) => Ok(0),
             1 => self.pin(PinCall::IsOutput(p1)).await,
+            // PUD: set the pull resistor
             2 => {
                 let bias = [Bias::None, Bias::PullDown, Bias::PullUp];
                 let bias = bias.get(p2 as usize).ok_or(errors::BAD_PUD)?;
                 self.pin(PinCall::Pull(p1, *bias)).await
             }
+            // READ
             3 => self.pin(PinCall::Read(p1)).await,
+            // WRITE
             4 if p2 > 1 => Err(errors::BAD_LEVEL),
             4 => self.write(p1, (p2 == 1).into(), session).await,
+            // PWM: set the duty cycle
             5 => self.set_duty(p1, p2, session).await,
+            // PRS: set the PWM range
             6 if !(25..=40_000).contains(&p2) => Err(errors::BAD_DUTYRANGE),
             6 => {
                 self.ranges.borrow_mut().insert(p1, p2);
                 Ok(p2 as i32)
             }
+            // PFS: set the PWM frequency
             7 => self.pin(PinCall::SetFrequency(p1, p2)).await,
+            // SERVO: set the pulse width
             8 => self.set_servo(p1, p2, session).await,
+            // WDOG: set a watchdog
             9 if p2 > WATCHDOG_MS_MAX => Err(errors::BAD_WDOG_TIMEOUT),
             9 => {
                 self.notifier.guard(p1, Duration::from_millis(p2.into()));
                 Ok(0)
             }
+            // BR1: read lines 0 to 31
             10 => {
                 let levels = self.pin(PinCall::Levels).await?;
                 session.levels = Some(levels as Levels);
                 Ok(levels)
             }
-            // Lines from 32 upwards are internal to the board.
+            // BR2: lines from 32 upwards are internal to the board.
             11 => Ok(0),
+            // BC1, BS1: clear or set lines 0 to 31
             12 | 14 => self.bank(p1, (command == 14).into(), session).await,
+            // BC2, BS2: clear or set the lines from 32 upwards
             13 | 15 => Err(errors::NOT_PERMITTED),
+            // TICK
             16 => Ok(self.notifier.tick() as i32),
+            // HWVER
             17 => Ok(HARDWARE),
+            // NB: begin notifications
             19 => {
                 self.take_edges().await;
-                self.handled(self.notifier.watch(p1, p2))
+                handle_result(self.notifier.watch(p1, p2))
             }
-            20 => self.handled(self.notifier.watch(p1, 0)),
+            // NP: pause notifications
+            20 => handle_result(self.notifier.watch(p1, 0)),
+            // NC: close a notification handle
             21 => {
                 session.handles.remove(&p1);
-                self.handled(self.notifier.close(p1))
+                handle_result(self.notifier.close(p1))
             }
+            // PRG: get the PWM range
             22 => Ok(self.range(p1) as i32),
+            // PFG: get the PWM frequency
             23 => self.pin(PinCall::Frequency(p1)).await,
+            // PRRG: get the real PWM range
             24 => Ok(RANGE as i32),
+            // PIGPV: get the version
             26 => Ok(VERSION),
+            // TRIG: send a trigger pulse
             37 => self.trigger(call, extension, session).await,
+            // GDC: get the duty cycle
             83 => {
                 let share = u64::from(self.pin(PinCall::Share(p1)).await? as u32) * u64::from(self.range(p1));
                 let whole = u64::from(Level::ON.as_millionths());
                 Ok(((share + whole / 2) / whole) as i32)
             }
+            // GPW: get the servo pulse width
             84 => match self.pin(PinCall::Servo(p1)).await {
                 Err(errors::NOT_PWM_GPIO) => Err(errors::NOT_SERVO_GPIO),
                 pulse => pulse,
             },
+            // FG, FN: set the glitch or noise filter. The noise filter is not supported.
             97 | 98 if p2 > FILTER_US_MAX => Err(errors::BAD_FILTER),
             97 => self.pin(PinCall::Filter(p1, p2)).await,
+            // NOIB: open a notification handle on this connection
             99 => {
                 self.take_edges().await;
                 let (handle, reports) = self.notifier.open(session.levels).ok_or(errors::NO_HANDLE)?;
@@ -243,10 +273,6 @@ impl Server {
             2..=7 => Err(errors::NOT_PERMITTED),
             _ => Err(errors::BAD_MODE),
         }
-    }
-
-    fn handled(&self, is_there: bool) -> Result<i32, i32> {
-        if is_there { Ok(0) } else { Err(errors::BAD_HANDLE) }
     }
 
     fn range(&self, line: u32) -> u32 {
@@ -312,4 +338,9 @@ impl Server {
         Timer::after(Duration::from_micros(microseconds.min(100).into())).await;
         self.write(line, (!level.is_on()).into(), session).await
     }
+}
+
+/// Returns the result of a command that names a notification handle.
+fn handle_result(exists: bool) -> Result<i32, i32> {
+    if exists { Ok(0) } else { Err(errors::BAD_HANDLE) }
 }

@@ -22,13 +22,8 @@ impl Guard {
         // The shell's stdin closes when this process exits. The shell ignores the signals that a supervisor sends to
         // all processes of a service.
         shell.args(["-c", "trap '' INT TERM HUP; read line; kill -KILL 0"]).process_group(0);
-        smol::process::Command::from(shell)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .ok()
-            .map(Guard)
+        let mut shell = smol::process::Command::from(shell);
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok().map(Guard)
     }
 }
 
@@ -37,6 +32,7 @@ pub async fn run(program: &Program, last: Option<&str>) -> Result<String, String
     run_with(program, last, &[]).await
 }
 
+/// Like `run`, but also sets environment variables.
 pub(super) async fn run_with(
     program: &Program,
     last: Option<&str>,
@@ -84,6 +80,7 @@ pub(super) async fn run_with(
     Err(format!("{name} failed with {status}: {reason}"))
 }
 
+/// Reads `source` to its end, and returns the first `OUTPUT_BYTES_MAX` bytes as text.
 pub(super) async fn text_of(mut source: impl AsyncRead + Unpin) -> io::Result<String> {
     let mut bytes = Vec::new();
     (&mut source).take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await?;

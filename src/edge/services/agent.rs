@@ -2,7 +2,7 @@
 //! provides their names for multicast DNS.
 //!
 //! ```text
-//!   settings, services.toml, requests --> services --checks--> Health --> Publisher    keys on a lease
+//!   settings, services.toml, requests --> services --checks--> health --> publisher    keys on a lease
 //!                                                                    '--> SharedNames  web.local
 //! ```
 
@@ -50,6 +50,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 struct Served {
     service: Service,
     health: Health,
+    /// When the next check is due. All times count from the start of the agent.
     next: Duration,
     checking: Option<Job<Result<(), String>>>,
     /// A heartbeat has arrived since the last check.
@@ -77,9 +78,11 @@ struct Agent {
     all: BTreeMap<String, Served>,
     /// The services that were added by requests, in the form stored in `services.toml`.
     described: Described,
+    /// The address at which most machines reach this board.
     own: Option<IpAddr>,
     networks: Vec<Network>,
     looked: Duration,
+    /// The keys that should be in the store. `publisher` writes the differences.
     values: Values,
     publisher: Publisher,
     has_leader: bool,
@@ -134,6 +137,7 @@ impl Agent {
         self.all.insert(name, served);
     }
 
+    /// Adds the services that are saved in `services.toml`.
     fn add_kept(&mut self) {
         let described = kept::read(&self.folder).unwrap_or_else(|error| {
             let details = format!("{error}: services that were added by requests are missing");
@@ -160,14 +164,13 @@ impl Agent {
             if self.has_leader {
                 self.publisher.start(&self.values);
             }
-            let now = self.now();
             match self.next(&requests).await {
                 Event::Asked(request) => {
                     let done = self.carry_out(&request).await;
                     // The client may have disconnected.
                     let _ = request.answer.try_send(done);
                 }
-                Event::Checked(name, result) => self.seen(&name, now.max(self.now()), result),
+                Event::Checked(name, result) => self.seen(&name, result),
                 Event::Majority => {
                     self.has_leader = !self.has_leader;
                     self.publisher.hurry();
@@ -230,14 +233,15 @@ impl Agent {
         }
     }
 
-    fn seen(&mut self, name: &str, now: Duration, result: Result<(), String>) {
+    /// Records the result of a finished check.
+    fn seen(&mut self, name: &str, result: Result<(), String>) {
+        let now = self.now();
         let Some(served) = self.all.get_mut(name) else { return };
         let was = served.health.state.clone();
         served.health.seen(now, result);
-        served.note(&was);
+        served.note(name, &was);
         // Recheck sooner after a failure.
         served.next = served.next.min(now + served.health.pause(served.service.interval));
-        tell(name, &was, &served.health.state);
     }
 
     /// Recomputes the values to publish and the multicast DNS names from the services' health.
@@ -315,13 +319,11 @@ impl Agent {
             }
             Wish::Fail(error) => {
                 served.has_passed = false;
-                served
-                    .health
-                    .fail(now, if error.is_empty() { "it says that it fails".into() } else { error.clone() });
+                let error = if error.is_empty() { "it says that it fails" } else { error };
+                served.health.fail(now, error.to_owned());
             }
         }
-        served.note(&was);
-        tell(&name, &was, &served.health.state);
+        served.note(&name, &was);
         Ok(())
     }
 
@@ -353,6 +355,7 @@ impl Agent {
         if is_temporary && was.is_none() { Ok(()) } else { self.keep().await.map_err(Denied::Wrong) }
     }
 
+    /// Writes `services.toml`.
     async fn keep(&self) -> Result<(), String> {
         let (folder, described) = (self.folder.clone(), self.described.clone());
         smol::unblock(move || kept::write(&folder, &described)).await?;
@@ -362,21 +365,19 @@ impl Agent {
 }
 
 impl Served {
-    /// Updates `since` after a possible change of the health state from `was`.
-    fn note(&mut self, was: &State) {
-        match (was, &self.health.state) {
-            (State::Failing(_), State::Failing(_)) => {}
-            (_, State::Failing(_)) => self.since = logging::now_utc().unwrap_or_default(),
-            _ => self.since.clear(),
+    /// Logs a change of the health state from `was`, and updates `since`. The error of a failing service never changes.
+    fn note(&mut self, name: &str, was: &State) {
+        match &self.health.state {
+            state if state == was => {}
+            State::Failing(error) => {
+                self.since = logging::now_utc().unwrap_or_default();
+                log::warn!("the service {name} is not healthy: {error}");
+            }
+            State::Healthy => {
+                self.since.clear();
+                log::info!("the service {name} is healthy");
+            }
+            State::Unknown => {}
         }
-    }
-}
-
-fn tell(name: &str, was: &State, is: &State) {
-    match is {
-        _ if is == was => {}
-        State::Failing(error) => log::warn!("the service {name} is not healthy: {error}"),
-        State::Healthy => log::info!("the service {name} is healthy"),
-        State::Unknown => {}
     }
 }

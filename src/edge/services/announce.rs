@@ -51,7 +51,6 @@ async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
         taken.retain(|name, _| wanted.names.contains(name));
         // Publish the names known to be free first, so that a recovered service can be found immediately.
         published.set(names_of(&free), wanted.networks.clone());
-        let mut has_conflict = false;
         let unchecked: Vec<String> = wanted.names.difference(&free).cloned().collect();
         for (name, owner) in owners(cluster, &unchecked).await {
             let Some(owner) = owner else {
@@ -59,7 +58,6 @@ async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
                 free.insert(name.clone());
                 continue;
             };
-            has_conflict = true;
             if taken.insert(name.clone(), owner.clone()).as_ref() == Some(&owner) {
                 continue;
             }
@@ -73,7 +71,7 @@ async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
             }
         }
         published.set(names_of(&free), wanted.networks);
-        or(own.changed(), moment(has_conflict.then(|| Instant::now() + AGAIN_AFTER))).await;
+        or(own.changed(), moment((!taken.is_empty()).then(|| Instant::now() + AGAIN_AFTER))).await;
     }
 }
 

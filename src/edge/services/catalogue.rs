@@ -50,6 +50,7 @@ pub struct Catalogue {
     cluster: Cluster,
     services: RefCell<Services>,
     is_loaded: Cell<bool>,
+    /// Raised by the first lookup, which starts loading the cache.
     wanted: Signal,
     /// The time and result of recent probes, by address. Only used while this board is not current.
     tried: RefCell<BTreeMap<SocketAddr, (Instant, bool)>>,
@@ -107,9 +108,9 @@ impl Catalogue {
             self.wanted.raise();
             let range = KeyRange::prefix(format!("{SERVICES}{service}/").as_bytes());
             let (rows, _) = self.cluster.read_here(range).await?;
-            return Ok(found(&services(&rows), service));
+            return Ok(instances_of(&services(&rows), service));
         }
-        Ok(found(&self.services.borrow(), service))
+        Ok(instances_of(&self.services.borrow(), service))
     }
 
     /// All instances whose keys begin with `prefix`, by service and board. Those of offline boards are included as
@@ -117,10 +118,8 @@ impl Catalogue {
     pub async fn list(&self, prefix: &[u8]) -> Result<Listing, Error> {
         let mut listing = Listing::new();
         for (service, instances) in services(&self.cluster.read_here(KeyRange::prefix(prefix)).await?.0) {
-            let instances = instances
-                .into_iter()
-                .map(|(board, instance)| (board.to_string(), Rc::unwrap_or_clone(instance)));
-            listing.insert(service, instances.collect());
+            let owned = |(board, instance): (Rc<str>, _)| (board.to_string(), Rc::unwrap_or_clone(instance));
+            listing.insert(service, instances.into_iter().map(owned).collect());
         }
         if !self.cluster.is_current() {
             let mut healthy: Vec<_> =
@@ -170,9 +169,8 @@ impl Catalogue {
     }
 
     fn has_responded(&self, instance: &Instance) -> bool {
-        instance
-            .place()
-            .is_some_and(|place| self.tried.borrow().get(&place).is_some_and(|(_, responded)| *responded))
+        let tried = self.tried.borrow();
+        instance.place().and_then(|place| tried.get(&place)).is_some_and(|(_, responded)| *responded)
     }
 
     async fn probe(&self, instances: impl Iterator<Item = &Instance>) {
@@ -186,7 +184,7 @@ impl Catalogue {
     }
 }
 
-fn found(services: &Services, service: &str) -> Vec<Found> {
+fn instances_of(services: &Services, service: &str) -> Vec<Found> {
     let instances = services.get(service).into_iter().flatten();
     instances.map(|(board, instance)| Found { board: board.clone(), instance: instance.clone() }).collect()
 }
@@ -214,9 +212,8 @@ fn change(services: &mut Services, record: &RevRecord) {
 /// up, which is all that can be checked.
 async fn answers(place: SocketAddr, udp: bool) -> bool {
     let connected = within(ANSWER, Async::<TcpStream>::connect(place)).await;
-    connected.is_some_and(|result| {
-        result.err().is_none_or(|error| udp && error.kind() == io::ErrorKind::ConnectionRefused)
-    })
+    let is_up = |error: io::Error| udp && error.kind() == io::ErrorKind::ConnectionRefused;
+    connected.is_some_and(|result| result.err().is_none_or(is_up))
 }
 
 #[cfg(test)]
@@ -247,7 +244,7 @@ mod tests {
             row("services/readme", "10.0.0.8:80"),
         ]);
         let boards = |all: &Services| {
-            found(all, "web").iter().map(|found| found.board.to_string()).collect::<Vec<_>>()
+            instances_of(all, "web").iter().map(|found| found.board.to_string()).collect::<Vec<_>>()
         };
         assert_eq!(boards(&all), ["hall", "kitchen"]);
         change(&mut all, &row("services/web/hall", ""));

@@ -22,13 +22,13 @@ use crate::programs::Place;
 const SYSTEMD: &str = "org.freedesktop.systemd1";
 const NO_SUCH_UNIT: &str = "org.freedesktop.systemd1.NoSuchUnit";
 
-/// Runs one check. `own` is the address at which other machines reach this board, and `place` says where check programs
-/// run. Heartbeats are handled by the agent, so they always pass here.
+/// Runs one check. `own` is the address at which other machines reach this board, and `runner` runs check
+/// programs. Heartbeats are handled by the agent, so they always pass here.
 pub(super) async fn check(
     name: String,
     service: Service,
     own: Option<IpAddr>,
-    place: Place,
+    runner: Place,
 ) -> Result<(), String> {
     let limit = service.timeout;
     match &service.check {
@@ -37,37 +37,36 @@ pub(super) async fn check(
             let place = service.instance.place();
             match place.filter(|place| !may_reach(&service, *place)) {
                 Some(place) => Err(elsewhere(&place)),
-                None => port(place.map(|place| place.ip()).or(own), service.instance.port, limit).await,
+                None => check_port(place.map(|place| place.ip()).or(own), service.instance.port, limit).await,
             }
         }
         Check::Tcp(endpoint) => {
-            let places = places(endpoint, &service).await?;
+            let places = allowed_addresses(endpoint, &service).await?;
             connect(&places, limit).await.map_err(|error| format!("{endpoint}: {error}"))
         }
         Check::Http(endpoint, path) => {
-            let endpoint = endpoint.clone().at(places(endpoint, &service).await?);
+            let endpoint = endpoint.clone().at(allowed_addresses(endpoint, &service).await?);
             page(endpoint, path, limit).await
         }
         Check::Unit(unit) => {
-            let state = in_time(limit, unit_state(unit)).await?;
+            let state = within(limit, unit_state(unit)).await.ok_or_else(|| timed_out(limit))??;
             match &*state {
                 "active" | "reloading" => Ok(()),
                 state => Err(format!("{unit} is {state}: see `systemctl status {unit}`")),
             }
         }
         Check::Program(program) => {
-            place.run(format!("service/{name}"), program.clone(), None).await.map(drop)
+            runner.run(format!("service/{name}"), program.clone(), None).await.map(drop)
         }
     }
 }
 
-/// Runs `check`, and fails if it takes longer than `limit`.
-async fn in_time<T>(limit: Duration, check: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    within(limit, check).await.unwrap_or_else(|| Err(format!("no answer in {limit:?}")))
+fn timed_out(limit: Duration) -> String {
+    format!("no answer in {limit:?}")
 }
 
 /// Tries the addresses in order until one accepts a TCP connection.
-pub(super) async fn connect(places: &[SocketAddr], limit: Duration) -> Result<(), String> {
+async fn connect(places: &[SocketAddr], limit: Duration) -> Result<(), String> {
     let connected = async {
         let mut last = "the name has no address".to_owned();
         for place in places {
@@ -78,11 +77,11 @@ pub(super) async fn connect(places: &[SocketAddr], limit: Duration) -> Result<()
         }
         Err(last)
     };
-    in_time(limit, connected).await
+    within(limit, connected).await.ok_or_else(|| timed_out(limit))?
 }
 
 /// Connects to the port at the address that other machines would use, to catch services that only listen on localhost.
-async fn port(own: Option<IpAddr>, port: u16, limit: Duration) -> Result<(), String> {
+async fn check_port(own: Option<IpAddr>, port: u16, limit: Duration) -> Result<(), String> {
     let home = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let place = own.map_or(home, |own| SocketAddr::new(own, port));
     let Err(error) = connect(&[place], limit).await else { return Ok(()) };
@@ -99,6 +98,7 @@ fn may_reach(service: &Service, place: SocketAddr) -> bool {
     service.is_trusted || is_own_address(place.ip())
 }
 
+/// Returns the error for a check of another machine that `may_reach` forbids.
 fn elsewhere(place: &dyn fmt::Display) -> String {
     format!(
         "{place} is not on this board, and only the board's settings file can name a check of another machine: \
@@ -106,7 +106,8 @@ fn elsewhere(place: &dyn fmt::Display) -> String {
     )
 }
 
-async fn places(endpoint: &Endpoint, service: &Service) -> Result<Vec<SocketAddr>, String> {
+/// Resolves the target of a check to the addresses that the service may probe.
+async fn allowed_addresses(endpoint: &Endpoint, service: &Service) -> Result<Vec<SocketAddr>, String> {
     let mut places = endpoint.resolve().await.map_err(|error| format!("{endpoint}: {error}"))?;
     places.retain(|place| may_reach(service, *place));
     if places.is_empty() { Err(elsewhere(endpoint)) } else { Ok(places) }

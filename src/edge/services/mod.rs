@@ -5,7 +5,7 @@
 //! | `services/web/kitchen` | JSON: addresses, port, health, tags | its board, on a lease; any client for a non-board |
 //!
 //! ```text
-//!   settings, requests --> agent --checks--> Publisher --> the cluster --> Catalogue of every board --> dns
+//!   settings, requests --> agent --checks--> publisher --> the cluster --> Catalogue of every board --> dns
 //!                            '------------> announce --> web.local
 //! ```
 //!

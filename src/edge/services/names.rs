@@ -35,17 +35,14 @@ pub fn plain_name(given: &str) -> Result<String, String> {
     let name = input::bare(given).to_ascii_lowercase();
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     let is_label = !name.is_empty() && !name.starts_with('-') && !name.ends_with('-');
-    match () {
-        () if !is_plain || !is_label => {
-            Err(format!("{name:?} cannot be a name: use letters, digits and '-', as in web or hot-water"))
-        }
-        () if name.len() > LABEL_BYTES_MAX => {
-            Err(format!("{name:?} is too long: a name has at most {LABEL_BYTES_MAX} letters"))
-        }
-        () if RESERVED.contains(&&*name) => {
-            Err(format!("{name:?} has another meaning in DNS: use another name"))
-        }
-        () => Ok(name),
+    if !is_plain || !is_label {
+        Err(format!("{name:?} cannot be a name: use letters, digits and '-', as in web or hot-water"))
+    } else if name.len() > LABEL_BYTES_MAX {
+        Err(format!("{name:?} is too long: a name has at most {LABEL_BYTES_MAX} letters"))
+    } else if RESERVED.contains(&&*name) {
+        Err(format!("{name:?} has another meaning in DNS: use another name"))
+    } else {
+        Ok(name)
     }
 }
 

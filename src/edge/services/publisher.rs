@@ -92,10 +92,8 @@ impl Publisher {
             return;
         }
         self.lease.start();
-        let Some(lease) = self.lease.id().filter(|_| self.writing.is_none() && Instant::now() >= self.retry)
-        else {
-            return;
-        };
+        let may_write = self.writing.is_none() && Instant::now() >= self.retry;
+        let Some(lease) = self.lease.id().filter(|_| may_write) else { return };
         let changes = self.changes(wanted);
         if changes.is_empty() {
             return;
@@ -113,9 +111,8 @@ impl Publisher {
         let gone = self.published.keys().filter(|service| !wanted.contains_key(*service));
         let new = wanted.iter().filter(|(service, value)| self.published.get(*service) != Some(value));
         let gone = gone.map(|service| (service.clone(), None));
-        gone.chain(new.map(|(service, value)| (service.clone(), Some(value.clone()))))
-            .take(CHANGES_MAX)
-            .collect()
+        let new = new.map(|(service, value)| (service.clone(), Some(value.clone())));
+        gone.chain(new).take(CHANGES_MAX).collect()
     }
 
     /// The next time at which `start` has something to do.

@@ -144,17 +144,10 @@ impl Service {
             web: matches!(check, Check::Http(..)) && !udp,
             ..Instance::default()
         };
-        Ok(Service {
-            instance,
-            check,
-            interval,
-            timeout,
-            failures: pairs
-                .get("failures", |text| Ok(input::whole(text, 1..=1000)? as u32))?
-                .unwrap_or(FAILURES),
-            is_temporary: pairs.get("temporary", switch)?.unwrap_or_default(),
-            is_trusted,
-        })
+        let failures =
+            pairs.get("failures", |text| Ok(input::whole(text, 1..=1000)? as u32))?.unwrap_or(FAILURES);
+        let is_temporary = pairs.get("temporary", switch)?.unwrap_or_default();
+        Ok(Service { instance, check, interval, timeout, failures, is_temporary, is_trusted })
     }
 }
 
@@ -176,9 +169,7 @@ impl Check {
             "off" | "none" | "no" | "false" => return Ok(Check::Off),
             "heartbeat" => return Ok(Check::Heartbeat),
             "tcp" | "port" if port > 0 => return Ok(Check::Port),
-            "tcp" | "port" | "http" | "https" if port == 0 => {
-                return Err(NO_PORT.to_owned());
-            }
+            "tcp" | "port" | "http" | "https" if port == 0 => return Err(NO_PORT.to_owned()),
             "http" | "https" => return Check::page(&format!("{lower}://localhost:{port}/"), port),
             _ => {}
         }
@@ -261,12 +252,11 @@ fn switch(text: &str) -> Result<bool, String> {
 }
 
 fn time(text: &str, least: Duration) -> Result<Duration, String> {
-    let time = input::duration(text, input::SECOND)?;
-    if time < least {
-        Err(format!("{text:?} is too short, the least is {}", input::write_duration(least)))
-    } else {
-        Ok(time)
+    let duration = input::duration(text, input::SECOND)?;
+    if duration < least {
+        return Err(format!("{text:?} is too short, the least is {}", input::write_duration(least)));
     }
+    Ok(duration)
 }
 
 fn address(text: &str) -> Result<IpAddr, String> {
@@ -282,15 +272,12 @@ fn address(text: &str) -> Result<IpAddr, String> {
 
 /// Parses the value of `meta`, such as `path=/shop, version="2", owner="Ann, Bob"`.
 fn meta(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let pair = |pair: &str| {
-        let (key, value) = pair
-            .split_once('=')
-            .ok_or_else(|| format!("{pair:?} is no pair: write for example path=/shop"))?;
-        if pair.len() > META_BYTES_MAX {
+    let pair = |pair: &str| match pair.split_once('=') {
+        None => Err(format!("{pair:?} is no pair: write for example path=/shop")),
+        Some((key, _)) if pair.len() > META_BYTES_MAX => {
             Err(format!("{key:?} is too long: at most {META_BYTES_MAX} bytes"))
-        } else {
-            Ok((input::bare(key).to_owned(), input::bare(value).to_owned()))
         }
+        Some((key, value)) => Ok((input::bare(key).to_owned(), input::bare(value).to_owned())),
     };
     let text = input::bare(text);
     let mut quote = None;
