@@ -1,21 +1,23 @@
 //! The client API: etcd's v3 API over JSON and gRPC, raw values under `/kv/`, discovery, monitoring and the web UI.
 //!
 //! ```text
-//!   http --Exchange--> routes --> rights: authenticates the client and authorizes the request
+//!   http --Exchange--> routes --> auth: authenticates the client and authorizes the request
 //!                        |
 //!                        +-- calls        etcd's RPCs under /v3/, and Solder's extensions
-//!                        +-- rest         endpoints for curl: raw values, devices, services, this board's settings
+//!                        +-- rest         endpoints for curl: raw values, services, this board's settings
+//!                        +-- devices      /devices, and the device parts of the other endpoints
 //!                        +-- discovery    /new, /<token>/...
 //!                        +-- monitoring   version, health, metrics
 //!                        +-- page         the web UI at /
 //!                        +-- overview     the health of boards, devices and services
 //!
-//!   http --Stream--> grpc --> rights, calls: the same RPCs for gRPC clients
+//!   http --Stream--> grpc --> auth, calls: the same RPCs for gRPC clients
 //!
-//!   forms: request decoding and response encoding, shared by all of the above
+//!   codec: request decoding and response encoding, shared by all of the above
+//!   key_rules: the permissions and rewriting for keys with a special meaning
 //! ```
 //!
-//! - Only `forms/errors.rs` contains numeric status codes. Paths are in `routes`, except RPC paths, which are in `rpc`.
+//! - Only `codec/errors.rs` contains numeric status codes. Paths are in `routes`, except RPC paths, which are in `rpc`.
 //! - A request that cannot succeed is rejected before it is proposed. The checks run in the same order as in etcd.
 //! - A response that can be as large as the store is never built in memory. If a response has started and cannot be
 //!   finished, the connection is closed, so that the client does not mistake it for complete.
@@ -26,13 +28,21 @@
 #![cfg_attr(not(all(feature = "gpio", feature = "grpc", feature = "page")), allow(unused))]
 
 mod calls;
+#[cfg(feature = "gpio")]
+mod devices;
 pub mod discovery;
 mod forms;
 #[cfg(feature = "grpc")]
 mod grpc;
+mod key_rules;
 mod monitoring;
+// The two stubs are always compiled, so that every build checks them.
+#[allow(dead_code)]
+mod no_devices;
+#[allow(dead_code)]
+mod no_page;
 mod overview;
-#[cfg_attr(not(feature = "page"), path = "no_page.rs")]
+#[cfg(feature = "page")]
 mod page;
 mod rest;
 mod rights;
@@ -50,6 +60,10 @@ pub use self::{
 
 use futures_lite::future;
 
+#[cfg(not(feature = "gpio"))]
+use self::no_devices as devices;
+#[cfg(not(feature = "page"))]
+use self::no_page as page;
 use self::{
     calls::{Counters, Hashes, Turns},
     discovery::Makers,
@@ -64,10 +78,7 @@ use solder_base::{
 };
 use solder_client::rpc;
 use solder_core::store;
-use solder_node::{
-    auth,
-    member::{self, Applied, Member},
-};
+use solder_node::member::{self, Applied, Member};
 
 /// The etcd version whose API Solder implements.
 const SERVER_VERSION: &str = "3.5.30";
@@ -95,7 +106,7 @@ pub struct Options {
     pub txn_ops_max: usize,
     pub watch_progress_interval: Duration,
     pub discovery: DiscoveryOptions,
-    pub auth: auth::Options,
+    pub auth: solder_node::auth::Options,
     pub wear: WearOptions,
 }
 
@@ -106,7 +117,7 @@ impl Default for Options {
             txn_ops_max: limits::TXN_OPS_MAX,
             watch_progress_interval: WATCH_PROGRESS_INTERVAL,
             discovery: DiscoveryOptions::default(),
-            auth: auth::Options::default(),
+            auth: solder_node::auth::Options::default(),
             wear: WearOptions::default(),
         }
     }
@@ -145,8 +156,7 @@ pub struct Shared {
     passwords: Passwords,
     services: Option<solder_edge::services::Handle>,
     catalogue: solder_edge::services::Catalogue,
-    #[cfg(feature = "gpio")]
-    devices: Option<solder_edge::devices::View>,
+    devices: Option<devices::View>,
     overview: overview::State,
     #[cfg(feature = "page")]
     page: page::State,
@@ -196,10 +206,7 @@ impl Api {
             Route::Page(page) => Box::pin(monitoring::health::handle(self, page, exchange)).await,
             Route::Discovery(place) => Box::pin(discovery::handle(self, caller, place, exchange)).await,
             Route::Services(path) => Box::pin(rest::services::handle(self, caller, &path, exchange)).await,
-            #[cfg(feature = "gpio")]
-            Route::Devices(path) => Box::pin(rest::devices::handle(self, caller, &path, exchange)).await,
-            #[cfg(not(feature = "gpio"))]
-            Route::Devices(_) => text::not_found(exchange).await,
+            Route::Devices(path) => Box::pin(devices::handle(self, caller, &path, exchange)).await,
             Route::Own(path) => Box::pin(rest::own::handle(self, caller, &path, exchange)).await,
             Route::Browser(path) | Route::OpenPage(path) => {
                 Box::pin(page::handle(self, caller, &path, exchange)).await
@@ -262,7 +269,6 @@ impl Api {
             wrong_credentials,
             services: None,
             catalogue: solder_edge::services::Catalogue::new(member::Cluster::new(&member)),
-            #[cfg(feature = "gpio")]
             devices: None,
             overview: overview::State::default(),
             #[cfg(feature = "page")]
@@ -274,12 +280,6 @@ impl Api {
     /// Lets clients add services to this board.
     pub fn with_services(self, services: solder_edge::services::Handle) -> Api {
         self.with(|shared| shared.services = Some(services))
-    }
-
-    /// Lets clients see and command devices.
-    #[cfg(feature = "gpio")]
-    pub fn with_devices(self, devices: solder_edge::devices::View) -> Api {
-        self.with(|shared| shared.devices = Some(devices))
     }
 
     fn with(mut self, change: impl FnOnce(&mut Shared)) -> Api {

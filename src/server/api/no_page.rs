@@ -21,9 +21,9 @@ pub(super) async fn handle(
     if exchange.method() != "GET" {
         return text::method_not_allowed(exchange, "GET").await;
     }
-    if let Err(refusal) = overview::check_origin(exchange) {
-        return text::conclude(api, Err(refusal.into()), exchange).await;
-    }
-    let result = overview::read(api, caller, path, exchange).await;
+    let result = match overview::check_origin(exchange) {
+        Ok(()) => overview::read(api, caller, path, exchange).await,
+        Err(refusal) => Err(refusal.into()),
+    };
     text::conclude(api, result, exchange).await
 }

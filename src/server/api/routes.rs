@@ -11,7 +11,7 @@ use super::{
 /// The handler that a path selects.
 #[derive(Clone)]
 #[cfg_attr(test, derive(Debug, PartialEq))]
-pub(super) enum Route {
+pub(crate) enum Route {
     Call(&'static Row),
     /// A path under `/v3/` that is not a known call.
     NoCall,
@@ -48,7 +48,7 @@ impl Route {
 
 /// A version or health endpoint.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Page {
+pub(crate) enum Page {
     Version,
     Health,
     /// With the name of a single check, if the path has one.
@@ -58,7 +58,7 @@ pub(super) enum Page {
 
 /// The checks of /livez and /readyz.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Check {
+pub(crate) enum Check {
     DataCorruption,
     SerializableRead,
     LinearizableRead,

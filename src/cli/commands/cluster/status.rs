@@ -11,6 +11,7 @@ use solder_server::api::summarize;
 
 use crate::{Failure, Format, Output, Session, Status, support::unit::server_down};
 
+/// The parts of `/page/overview` that the text output shows. `--json` prints the whole response.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Overview {
@@ -21,6 +22,7 @@ struct Overview {
     services: Option<Vec<Value>>,
 }
 
+/// One board, as the server's `api/overview/boards.rs` encodes it.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Board {
@@ -112,6 +114,7 @@ pub(crate) async fn run(session: &Session) -> Result<(), Failure> {
     let text = session.client.page_of_led("GET", "/page/overview", session.client.options().command_timeout);
     let invalid = |error| Failure::error(format_args!("the server's response is invalid: {error}"));
     let mut json = Value::Object(serde_json::from_str(&text.await.map_err(failed)?).map_err(invalid)?);
+    // A server of version 0.2.0 sends no conditions.
     if json["conditions"].is_null() {
         summarize(&mut json);
     }
@@ -120,13 +123,13 @@ pub(crate) async fn run(session: &Session) -> Result<(), Failure> {
     if is_json {
         Output::new().line(json)
     } else {
-        overview.print(&page(session))
+        overview.print(&web_ui_hint(session))
     }
     if needs_attention { Err(Failure::silent(Status::Error)) } else { Ok(()) }
 }
 
-/// Where a browser finds the web UI.
-fn page(session: &Session) -> String {
+/// Returns the line that tells the user how to open the web UI.
+fn web_ui_hint(session: &Session) -> String {
     let phone = "`solder access new phone` opens it on a phone";
     match session.endpoints() {
         [endpoint, ..] if !endpoint.is_tls() => {

@@ -8,17 +8,17 @@ use std::{
 use async_io::Timer;
 use solder_base::types::{Command, DeleteRangeRequest, KeyRange, NodeId, limits};
 use solder_client::rpc;
-use solder_control::device::{DEVICES, DeviceName, Part};
 use solder_node::{auth::Rights, member::AccessInfo};
 
-use super::{Api, Caller, Code, Fault, Refusal, Serve};
+use super::{Api, Caller, Code, HandlerResult, Refusal, Serve};
+use crate::api::key_rules;
 
 /// How long to wait for the leader to find out which boards are unreachable, and how often to poll.
 const TRIED_WITHIN: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl Serve for rpc::AccessNewRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AccessNewResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessNewResponse> {
         if !(0..=limits::LEASE_TTL_MAX_S).contains(&self.ttl) {
             let why = "TTL: give seconds, or 0 for an access that does not end";
             return Err(Refusal::told(Code::InvalidArgument, why).into());
@@ -35,7 +35,7 @@ impl Serve for rpc::AccessNewRequest {
 }
 
 impl Serve for rpc::AccessListRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AccessListResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessListResponse> {
         let accesses = api.member.accesses().await?.into_iter().map(status).collect();
         Ok(rpc::AccessListResponse { header: Some(api.header()), accesses })
     }
@@ -47,7 +47,7 @@ fn status(info: AccessInfo) -> rpc::AccessStatus {
 }
 
 impl Serve for rpc::AccessEndRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AccessEndResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessEndResponse> {
         let rights = api.member.access_rights(&self.name).await?.ok_or_else(|| {
             let why = format!("there is no access {:?}: see `solder access list`", self.name);
             Refusal::told(Code::NotFound, why)
@@ -67,44 +67,27 @@ impl Serve for rpc::AccessEndRequest {
                 "the access {} is revoked, but its wires were not all looked up or removed: see `solder gpio list`",
                 self.name
             );
-            Refusal { explanation: Some(why), ..refusal }
+            refusal.because(why)
         };
         // List the wires only after the revocation, so that the token cannot create another wire in between.
         let wires = if rights.is_limited_writer() {
-            wires_below(api, &rights.prefix).await.map_err(but_revoked)?
+            key_rules::automations_under(api, &rights.prefix).await.map_err(but_revoked)?
         } else {
             Vec::new()
         };
         if self.wires {
-            for (output, part) in &wires {
-                let range = KeyRange::single(output.key(part));
+            for (key, _) in &wires {
+                let range = KeyRange::single(key.clone());
                 let delete = Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
                 api.member.propose(delete).await.map_err(|error| but_revoked(Refusal::of_write(error)))?;
             }
         }
-        let ends = |(output, part): (DeviceName, Part)| rpc::WireEnds {
-            input: part.source(),
-            output: output.to_string(),
-        };
         Ok(rpc::AccessEndResponse {
             header: Some(api.header()),
-            wires: wires.into_iter().map(ends).collect(),
+            wires: wires.into_iter().map(|(_, ends)| ends).collect(),
             unaware: unreached(api).await,
         })
     }
-}
-
-/// Returns the wires and schedules whose keys start with `prefix`.
-async fn wires_below(api: &Api, prefix: &[u8]) -> Result<Vec<(DeviceName, Part)>, Refusal> {
-    let Some(range) = KeyRange::prefix(prefix).overlap(&KeyRange::prefix(DEVICES.as_bytes())) else {
-        return Ok(Vec::new());
-    };
-    let (rows, _) = api.member.read_here(range).await?;
-    Ok(rows
-        .iter()
-        .filter_map(|row| DeviceName::of_key(&row.key))
-        .filter(|(_, part)| part.is_automation())
-        .collect())
 }
 
 /// Returns the names of the boards that miss a change because they are offline or not current.
@@ -128,7 +111,7 @@ async fn unreached(api: &Api) -> Vec<String> {
 }
 
 impl Serve for rpc::AccessOwnRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AccessOwnResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessOwnResponse> {
         let url = api.member.own_access().unwrap_or_default();
         Ok(rpc::AccessOwnResponse { header: Some(api.header()), url })
     }

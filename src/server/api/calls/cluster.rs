@@ -4,14 +4,14 @@ use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
 use solder_client::rpc;
 use solder_node::member::{self, ClusterSettings, ClusterSettingsChange, MemberInfo, RenewalError};
 
-use super::{Api, Caller, Code, Fault, Need, Needs, Refusal, Serve, invite};
+use super::{Api, Caller, Code, HandlerResult, Need, Needs, Refusal, Serve, invite};
 
 impl Serve for rpc::MemberListRequest {
     fn needs(&self) -> Needs {
         Needs::of(Need::Known)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::KnownMembersResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::KnownMembersResponse> {
         let found = api.member.members(self.linearizable).await?;
         let mut keys = api.member.https_keys();
         let known = |info: MemberInfo| rpc::KnownMember {
@@ -28,7 +28,7 @@ impl Serve for rpc::MemberListRequest {
 }
 
 impl Serve for rpc::MemberAddRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberAddResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberAddResponse> {
         let added = api.member.member_add(peer_urls(&self.peer_urls)?, self.is_learner).await;
         let (new, all) = added.map_err(Refusal::of_write)?;
         Ok(rpc::MemberAddResponse { header: header(api), member: Some(member(new)), members: members(all) })
@@ -39,7 +39,7 @@ impl Serve for rpc::MemberAddRequest {
 const STOLEN: &str = "the card of a board was stolen";
 
 impl Serve for rpc::MemberEndRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberEndResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberEndResponse> {
         let id = NodeId(self.id);
         let mut accesses = Vec::new();
         let mut invitations: Vec<String> =
@@ -67,7 +67,7 @@ impl Serve for rpc::MemberEndRequest {
 
 /// Requests a new HTTPS CA, because a stolen voter's SD card holds the CA key.
 /// Returns the names of the access tokens, whose clients trust the old CA.
-async fn replace_ca(api: &Api) -> Result<Vec<String>, Fault> {
+async fn replace_ca(api: &Api) -> HandlerResult<Vec<String>> {
     if api.member.want_https_ca().await.map_err(Refusal::of_write)? {
         Ok(api.member.accesses().await?.into_iter().map(|access| access.name).collect())
     } else {
@@ -77,7 +77,7 @@ async fn replace_ca(api: &Api) -> Result<Vec<String>, Fault> {
 
 impl Serve for rpc::MemberUpdateRequest {
     /// Validates the URLs first. etcd does not, and stops permanently after a URL that it cannot parse.
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberUpdateResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberUpdateResponse> {
         let updated = api.member.member_update(NodeId(self.id), peer_urls(&self.peer_urls)?).await;
         let members = members(updated.map_err(Refusal::of_write)?);
         Ok(rpc::MemberUpdateResponse { header: header(api), members })
@@ -85,7 +85,7 @@ impl Serve for rpc::MemberUpdateRequest {
 }
 
 impl Serve for rpc::MemberPromoteRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberPromoteResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberPromoteResponse> {
         let promoted = api.member.member_promote(NodeId(self.id)).await;
         api.counters.promoted(promoted.as_ref().err());
         let members = members(promoted.map_err(Refusal::of_write)?);
@@ -95,18 +95,18 @@ impl Serve for rpc::MemberPromoteRequest {
 
 /// Renews the key of this member.
 impl Serve for rpc::MemberRenewKeyRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberRenewKeyResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberRenewKeyResponse> {
         renewed(api, api.member.renew_key().await)
     }
 }
 
 impl Serve for rpc::MemberRenewKeyOfRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MemberRenewKeyResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberRenewKeyResponse> {
         renewed(api, api.member.renew_key_of(NodeId(self.id)).await)
     }
 }
 
-fn renewed(api: &Api, key: Result<Bytes, RenewalError>) -> Result<rpc::MemberRenewKeyResponse, Fault> {
+fn renewed(api: &Api, key: Result<Bytes, RenewalError>) -> HandlerResult<rpc::MemberRenewKeyResponse> {
     let key = key.map_err(|error| match error {
         RenewalError::Refused(why) => Refusal::told(Code::FailedPrecondition, why),
         RenewalError::Failed(error) => Refusal::of_write(error),
@@ -119,14 +119,14 @@ impl Serve for rpc::ClusterSettingsRequest {
         Needs::of(Need::Known)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ClusterSettingsResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterSettingsResponse> {
         Ok(settings(api, &api.member.cluster_settings().await?))
     }
 }
 
 impl Serve for rpc::ClusterSetRequest {
     /// Changes only the settings that the request specifies.
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ClusterSettingsResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterSettingsResponse> {
         let given = |number: u32| (number > 0).then_some(number);
         let change = ClusterSettingsChange {
             heartbeat_ms: given(self.heartbeat_interval),
@@ -161,7 +161,7 @@ impl Serve for rpc::ClusterRolesRequest {
         Needs::of(Need::Known)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ClusterRolesResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterRolesResponse> {
         let roles = api.member.roles().await?;
         let unreached = api.member.unreached(&roles).into_iter().map(|id| rpc::UnreachedMember { id: id.0 });
         let unreached = unreached.collect();
@@ -177,7 +177,7 @@ impl Serve for rpc::ClusterPositionsRequest {
         Needs::of(Need::Known)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ClusterPositionsResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterPositionsResponse> {
         let positions = api.member.positions().await.into_iter().map(|(one, age)| rpc::MemberPosition {
             id: one.id.0,
             source: one.source.0,

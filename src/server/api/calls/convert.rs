@@ -8,7 +8,7 @@ use solder_client::rpc::{self, CompareOperand, CompareTarget, RequestOp};
 use solder_core::store::{self, Record, RevRecord};
 use solder_node::member;
 
-pub(in crate::api) fn header(header: member::Header) -> rpc::ResponseHeader {
+pub(crate) fn header(header: member::Header) -> rpc::ResponseHeader {
     rpc::ResponseHeader {
         cluster_id: header.cluster.0,
         member_id: header.member.0,
@@ -17,7 +17,7 @@ pub(in crate::api) fn header(header: member::Header) -> rpc::ResponseHeader {
     }
 }
 
-pub(in crate::api) fn key_value(record: RevRecord) -> rpc::KeyValue {
+pub(crate) fn key_value(record: RevRecord) -> rpc::KeyValue {
     rpc::KeyValue {
         key: record.key,
         create_revision: record.create.0,
@@ -29,7 +29,7 @@ pub(in crate::api) fn key_value(record: RevRecord) -> rpc::KeyValue {
 }
 
 /// Like `key_value`, without copying the bytes.
-pub(in crate::api) fn key_value_at(record: Record<'_>) -> rpc::KeyValueAt<'_> {
+pub(crate) fn key_value_at(record: Record<'_>) -> rpc::KeyValueAt<'_> {
     rpc::KeyValueAt {
         key: record.key,
         create_revision: record.create.0,
@@ -40,7 +40,7 @@ pub(in crate::api) fn key_value_at(record: Record<'_>) -> rpc::KeyValueAt<'_> {
     }
 }
 
-pub(in crate::api) fn range(request: rpc::RangeRequest) -> RangeRequest {
+pub(crate) fn range(request: rpc::RangeRequest) -> RangeRequest {
     RangeRequest {
         range: KeyRange::new(request.key, request.range_end),
         limit: request.limit,
@@ -66,7 +66,7 @@ pub(in crate::api) fn range(request: rpc::RangeRequest) -> RangeRequest {
     }
 }
 
-pub(in crate::api) fn put(request: rpc::PutRequest) -> PutRequest {
+pub(crate) fn put(request: rpc::PutRequest) -> PutRequest {
     PutRequest {
         key: request.key,
         value: request.value,
@@ -77,13 +77,13 @@ pub(in crate::api) fn put(request: rpc::PutRequest) -> PutRequest {
     }
 }
 
-pub(in crate::api) fn delete_range(request: rpc::DeleteRangeRequest) -> DeleteRangeRequest {
+pub(crate) fn delete_range(request: rpc::DeleteRangeRequest) -> DeleteRangeRequest {
     DeleteRangeRequest { range: KeyRange::new(request.key, request.range_end), prev_kv: request.prev_kv }
 }
 
 /// Converts and validates a transaction. Like etcd, it reports the first error in the request: `TooManyOps`, an invalid
 /// comparison or operation, or `KeyNotFound` for an empty operation.
-pub(in crate::api) fn txn(request: rpc::TxnRequest, ops_max: usize) -> Result<TxnRequest, Error> {
+pub(crate) fn txn(request: rpc::TxnRequest, ops_max: usize) -> Result<TxnRequest, Error> {
     let widest = request.compare.len().max(request.success.len()).max(request.failure.len());
     // A nested transaction may use the operations that its parent has left.
     let ops_left = ops_max.checked_sub(widest).ok_or(Error::TooManyOps)?;
@@ -143,7 +143,7 @@ fn compare(compare: rpc::Compare) -> Compare {
 }
 
 /// Returns `None` if the alarm type is unset or unknown.
-pub(in crate::api) fn alarm_kind(alarm: rpc::AlarmType) -> Option<AlarmKind> {
+pub(crate) fn alarm_kind(alarm: rpc::AlarmType) -> Option<AlarmKind> {
     match alarm {
         rpc::AlarmType::NoSpace => Some(AlarmKind::NoSpace),
         rpc::AlarmType::Corrupt => Some(AlarmKind::Corrupt),
@@ -151,7 +151,7 @@ pub(in crate::api) fn alarm_kind(alarm: rpc::AlarmType) -> Option<AlarmKind> {
     }
 }
 
-pub(in crate::api) fn alarm_type(kind: AlarmKind) -> rpc::AlarmType {
+pub(crate) fn alarm_type(kind: AlarmKind) -> rpc::AlarmType {
     match kind {
         AlarmKind::NoSpace => rpc::AlarmType::NoSpace,
         AlarmKind::Corrupt => rpc::AlarmType::Corrupt,

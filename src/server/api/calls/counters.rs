@@ -11,14 +11,14 @@ use solder_client::rpc::{Kind, Target};
 use super::Code;
 
 #[derive(Default)]
-pub(in crate::api) struct Counters {
+pub(crate) struct Counters {
     /// The gRPC type of each method, and the number of calls that have started.
-    pub(in crate::api) started: RefCell<BTreeMap<Method, (&'static str, u64)>>,
-    pub(in crate::api) handled: RefCell<BTreeMap<Ended, (&'static str, u64)>>,
+    pub(crate) started: RefCell<BTreeMap<Method, (&'static str, u64)>>,
+    pub(crate) handled: RefCell<BTreeMap<Ended, (&'static str, u64)>>,
     /// Learners that were promoted by a call to this member.
-    pub(in crate::api) promoted: Cell<u64>,
+    pub(crate) promoted: Cell<u64>,
     /// Failed promotions, by etcd's error text.
-    pub(in crate::api) not_promoted: RefCell<BTreeMap<String, u64>>,
+    pub(crate) not_promoted: RefCell<BTreeMap<String, u64>>,
 }
 
 /// Service and method.
@@ -28,7 +28,7 @@ type Method = (&'static str, &'static str);
 type Ended = (&'static str, &'static str, Code);
 
 impl Counters {
-    pub(in crate::api) fn start(&self, target: Target) -> Running<'_> {
+    pub(crate) fn start(&self, target: Target) -> Running<'_> {
         let mut started = self.started.borrow_mut();
         started.entry((target.service, target.method)).or_insert((name(target.kind), 0)).1 += 1;
         Running { counters: self, target, code: Code::Canceled }
@@ -43,14 +43,14 @@ impl Counters {
 }
 
 /// A call in progress. Dropping it counts the call as handled, so dashboards can compute the number of open calls.
-pub(in crate::api) struct Running<'a> {
+pub(crate) struct Running<'a> {
     counters: &'a Counters,
     target: Target,
     code: Code,
 }
 
 impl Running<'_> {
-    pub(in crate::api) fn end(mut self, code: Code) {
+    pub(crate) fn end(mut self, code: Code) {
         self.code = code;
     }
 }

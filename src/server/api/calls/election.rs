@@ -16,7 +16,8 @@ use solder_node::{
 };
 
 use super::{
-    Answer, Api, Caller, Fault, Lines, Need, Needs, Refusal, Serve, ServeInto, ServeStream, convert, size,
+    Answer, Api, Caller, HandlerResult, Lines, Need, Needs, Refusal, Serve, ServeInto, ServeStream, convert,
+    size,
     turn::{self, Turn},
     watch,
 };
@@ -32,7 +33,7 @@ impl ServeInto for rpc::CampaignRequest {
 
     /// Responds when the client becomes the leader. As in etcd, the header has the revision at which the client entered
     /// the election, not the revision at which it won.
-    async fn serve(self, api: &Api, _: &Caller, answer: &mut Answer<'_, '_>) -> Result<(), Fault> {
+    async fn serve(self, api: &Api, _: &Caller, answer: &mut Answer<'_, '_>) -> HandlerResult {
         let (name, turn) = Box::pin(stand(api, self)).await?;
         // Release the request's memory share: the value is stored, and the wait may be long.
         answer.keep(None);
@@ -46,7 +47,7 @@ impl ServeInto for rpc::CampaignRequest {
 }
 
 /// Adds the client to the queue of candidates. If its lease is already in the queue, updates the value instead.
-async fn stand(api: &Api, request: rpc::CampaignRequest) -> Result<(Bytes, Turn<'_>), Fault> {
+async fn stand(api: &Api, request: rpc::CampaignRequest) -> HandlerResult<(Bytes, Turn<'_>)> {
     let rpc::CampaignRequest { name, lease, value } = request;
     check_size(api, &name, &value)?;
     let mut turn = api.queue(&name, lease, value.clone()).await?;
@@ -69,7 +70,7 @@ impl Serve for rpc::ProclaimRequest {
         needs_of_leader(self.leader.as_ref()).taking_room().with_lease(lease, true)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ProclaimResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ProclaimResponse> {
         let leader = self.leader.ok_or(Refusal::LEADER_FIELD)?;
         check_size(api, &leader.key, &self.value)?;
         let (created, lease) = (Revision(leader.rev), LeaseId(leader.lease));
@@ -99,7 +100,7 @@ impl Serve for rpc::ResignRequest {
         needs_of_leader(self.leader.as_ref())
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ResignResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ResignResponse> {
         let leader = self.leader.ok_or(Refusal::LEADER_FIELD)?;
         let resigned = recipes::resign(&api.member, &leader.key, Revision(leader.rev)).await;
         Ok(rpc::ResignResponse { header: Some(api.header_at(resigned.map_err(Refusal::of_write)?)) })
@@ -111,7 +112,7 @@ impl Serve for rpc::LeaderRequest {
         Needs::of(Need::Read(recipes::below(&self.name)))
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::LeaderResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaderResponse> {
         let (leader, revision) = recipes::leader(&api.member, &self.name, false).await?;
         Ok(response(api, leader.ok_or(Refusal::NONE_ELECTED)?, revision))
     }
@@ -127,7 +128,7 @@ impl ServeStream for rpc::LeaderRequest {
     }
 
     /// Sends the leader and its value, then each new value and each new leader.
-    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
+    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
         let request =
             lines.only_request().await.map_err(|fault| fault.map(|refusal| api.explain(refusal)))?;
         let observer = Observer::new(api, caller, request).await;
@@ -202,7 +203,7 @@ impl Observer<'_> {
                 self.news.extend(leader.map(|leader| (leader, at)));
                 continue;
             }
-            let message = watch::next(&mut self.stream, room).await?;
+            let message = watch::next_message(&mut self.stream, room).await?;
             self.read(message)?;
         }
     }

@@ -3,7 +3,7 @@
 
 use solder_client::rpc::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 
-use super::{Api, Caller, Code, Fault, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream};
+use super::{Api, Caller, Code, HandlerResult, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream};
 
 fn needs() -> Needs {
     Needs::of(Need::Known).for_users(OfUsers::Nothing)
@@ -19,7 +19,7 @@ impl Serve for HealthCheckRequest {
         needs()
     }
 
-    async fn serve(self, _: &Api, _: &Caller) -> Result<HealthCheckResponse, Fault> {
+    async fn serve(self, _: &Api, _: &Caller) -> HandlerResult<HealthCheckResponse> {
         match status(&self) {
             ServingStatus::ServiceUnknown => Err(Refusal::told(Code::NotFound, "unknown service").into()),
             status => Ok(HealthCheckResponse { status }),
@@ -33,7 +33,7 @@ impl ServeStream for HealthCheckRequest {
     }
 
     /// Sends the status once, because it never changes while the server responds.
-    async fn serve(_: &Api, _: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
+    async fn serve(_: &Api, _: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
         let request = lines.only_request().await?;
         lines.respond(HealthCheckResponse { status: status(&request) }).await?;
         while lines.receive().await? {}

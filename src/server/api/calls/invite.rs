@@ -4,10 +4,10 @@ use solder_base::types::limits;
 use solder_client::rpc;
 use solder_node::member::{Invitation, Invitee, Role};
 
-use super::{Api, Caller, Code, Fault, Refusal, Serve};
+use super::{Api, Caller, Code, HandlerResult, Refusal, Serve};
 
 impl Serve for rpc::InviteRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::InviteResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteResponse> {
         if !(0..=limits::LEASE_TTL_MAX_S).contains(&self.ttl) {
             let why = "TTL: give seconds, or 0 for one that does not end";
             return Err(Refusal::told(Code::InvalidArgument, why).into());
@@ -25,14 +25,14 @@ impl Serve for rpc::InviteRequest {
 }
 
 impl Serve for rpc::InviteListRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::InviteListResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteListResponse> {
         let invites = api.member.invitations().await?.into_iter().map(status).collect();
         Ok(rpc::InviteListResponse { header: Some(api.header()), invites })
     }
 }
 
 impl Serve for rpc::InviteRevokeRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::InviteRevokeResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteRevokeResponse> {
         if api.member.revoke_invitation(&self.id).await.map_err(Refusal::of_write)? {
             return Ok(rpc::InviteRevokeResponse { header: Some(api.header()) });
         }
@@ -42,7 +42,7 @@ impl Serve for rpc::InviteRevokeRequest {
 }
 
 /// Revokes all invitations and returns their IDs.
-pub(in crate::api) async fn end_all(api: &Api, why: &str) -> Result<Vec<String>, Refusal> {
+pub(crate) async fn end_all(api: &Api, why: &str) -> Result<Vec<String>, Refusal> {
     let mut ended = Vec::new();
     for Invitee { id, .. } in api.member.invitations().await? {
         api.member.revoke_invitation(&id).await.map_err(Refusal::of_write)?;

@@ -7,14 +7,14 @@ use solder_base::{
 };
 use solder_client::rpc;
 
-use super::{Api, Caller, Closed, Fault, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream};
+use super::{Api, Caller, Closed, HandlerResult, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream};
 
 impl Serve for rpc::LeaseGrantRequest {
     fn needs(&self) -> Needs {
         Needs::of(Need::Change).taking_room()
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::LeaseGrantResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseGrantResponse> {
         if self.ttl > limits::LEASE_TTL_MAX_S {
             return Err(Error::LeaseTtlTooLarge.into());
         }
@@ -29,7 +29,7 @@ impl Serve for rpc::LeaseRevokeRequest {
         Needs::of(Need::Change).with_lease(self.id, true)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::LeaseRevokeResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseRevokeResponse> {
         api.member.lease_revoke(LeaseId(self.id)).await.map_err(Refusal::of_write)?;
         Ok(rpc::LeaseRevokeResponse { header: Some(api.header()) })
     }
@@ -42,7 +42,7 @@ impl Serve for rpc::LeaseTimeToLiveRequest {
     }
 
     /// The remaining time of an unknown lease is -1.
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::LeaseTimeToLiveResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseTimeToLiveResponse> {
         let found = api.member.lease_time_to_live(LeaseId(self.id), self.keys).await?;
         let (header, id) = (Some(api.header()), self.id);
         Ok(match found {
@@ -63,7 +63,7 @@ impl Serve for rpc::LeaseLeasesRequest {
         Needs::of(Need::Read(KeyRange::all())).for_users(OfUsers::EveryLease)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::LeaseLeasesResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseLeasesResponse> {
         let leases = api.member.leases().await?;
         let leases = leases.into_iter().map(|id| rpc::LeaseStatus { id: id.0 }).collect();
         Ok(rpc::LeaseLeasesResponse { header: Some(api.header()), leases })
@@ -76,7 +76,7 @@ impl ServeStream for rpc::LeaseKeepAliveRequest {
     }
 
     /// One response for each request, in order; ends after the last request.
-    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
+    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
         let ending = lines.ending;
         let late = returning(ending.timeout(), Err(Closed));
         Ok(future::or(keep_alive(api, caller, lines), late).await?)

@@ -3,7 +3,7 @@
 use solder_base::types::{Bytes, Command, DeleteRangeRequest, KeyRange, Outcome};
 use solder_client::rpc;
 
-use super::{Answer, Api, Caller, Fault, Need, Needs, Refusal, Serve, ServeInto, turn};
+use super::{Answer, Api, Caller, HandlerResult, Need, Needs, Refusal, Serve, ServeInto, turn};
 
 impl ServeInto for rpc::LockRequest {
     fn needs(&self) -> Needs {
@@ -11,7 +11,7 @@ impl ServeInto for rpc::LockRequest {
     }
 
     /// Responds when the client has acquired the lock.
-    async fn serve(self, api: &Api, _: &Caller, answer: &mut Answer<'_, '_>) -> Result<(), Fault> {
+    async fn serve(self, api: &Api, _: &Caller, answer: &mut Answer<'_, '_>) -> HandlerResult {
         answer.keep(None);
         // Boxed, so that this future's memory is freed before the wait.
         let turn = Box::pin(api.queue(&self.name, self.lease, Bytes::new())).await?;
@@ -27,7 +27,7 @@ impl Serve for rpc::UnlockRequest {
         Needs::of(Need::Delete(KeyRange::single(self.key.clone())))
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::UnlockResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::UnlockResponse> {
         let delete = DeleteRangeRequest { range: KeyRange::single(self.key), prev_kv: false };
         let applied = api.propose(Command::DeleteRange(delete)).await?;
         let Outcome::Delete(delete) = &applied.outcome else {

@@ -11,7 +11,7 @@ use solder_client::rpc::{
 use solder_core::store::HashAt;
 use solder_node::member::{Content, Status};
 
-use super::{Api, Caller, Fault, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream, convert};
+use super::{Api, Caller, HandlerResult, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream, convert};
 use crate::api::{CLUSTER_VERSION, SERVER_VERSION};
 
 impl Serve for rpc::StatusRequest {
@@ -19,7 +19,7 @@ impl Serve for rpc::StatusRequest {
         Needs::of(Need::Known).for_users(OfUsers::Login)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::StatusResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::StatusResponse> {
         let (status, conditions) = (api.member.status().await?, api.member.conditions());
         // A single-member cluster reports exactly what etcd does: alarms appear in `errors`, not in the notes.
         let is_alarm = |one: &rpc::Condition| one.is(ALARM_NOSPACE) || one.is(ALARM_CORRUPT);
@@ -46,7 +46,7 @@ impl Serve for rpc::ConditionsRequest {
         rpc::StatusRequest {}.needs()
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::ConditionsResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ConditionsResponse> {
         Ok(rpc::ConditionsResponse::new(api.header(), api.member.conditions()))
     }
 }
@@ -66,7 +66,7 @@ impl Serve for rpc::AlarmRequest {
         if self.action == rpc::AlarmAction::Get { Needs::of(Need::Known) } else { Needs::of(Need::Manage) }
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AlarmResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AlarmResponse> {
         let (member, kind) = (NodeId(self.member_id), convert::alarm_kind(self.alarm));
         // Returns the alarm if the request changed it.
         let change = async |action, kind| {
@@ -95,7 +95,7 @@ impl Serve for rpc::DefragmentRequest {
         Needs::manage().unmapped()
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::DefragmentResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::DefragmentResponse> {
         api.member.defragment().await.map_err(Refusal::unknown)?;
         Ok(rpc::DefragmentResponse::default())
     }
@@ -106,7 +106,7 @@ impl Serve for rpc::HashRequest {
         Needs::of(Need::Read(KeyRange::all())).for_users(OfUsers::RoleRoot).unmapped()
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::HashResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashResponse> {
         let hash = api.member.hash_kv(Revision(0)).await?.hash;
         Ok(rpc::HashResponse { header: Some(api.header()), hash: told(hash) })
     }
@@ -117,7 +117,7 @@ impl Serve for rpc::HashKVRequest {
         Needs::of(Need::Read(KeyRange::all())).for_users(OfUsers::RoleRoot).unmapped()
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::HashKVResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashKVResponse> {
         let found = match api.hashes.find(Revision(self.revision)) {
             Some(known) => known,
             None => api.hashes.keep(api.member.hash_kv(Revision(self.revision)).await?),
@@ -140,7 +140,7 @@ fn told(hash: u32) -> u32 {
 /// A cache of the most recently requested hashes, the same size as etcd's. The hash of a revision never changes, so a
 /// client that compares members still gets the hash from a member that has compacted in the meantime.
 #[derive(Default)]
-pub(in crate::api) struct Hashes(RefCell<VecDeque<HashAt>>);
+pub(crate) struct Hashes(RefCell<VecDeque<HashAt>>);
 
 impl Hashes {
     const MAX: usize = 10;
@@ -161,7 +161,7 @@ impl Hashes {
 }
 
 impl Serve for rpc::MoveLeaderRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::MoveLeaderResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MoveLeaderResponse> {
         api.member.transfer_leadership(NodeId(self.target_id)).await?;
         Ok(rpc::MoveLeaderResponse::default())
     }
@@ -169,7 +169,7 @@ impl Serve for rpc::MoveLeaderRequest {
 
 /// Validates the request as etcd does, but never downgrades: there is no older data format to return to.
 impl Serve for rpc::DowngradeRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::DowngradeResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::DowngradeResponse> {
         if self.action == DowngradeAction::Cancel {
             return Err(Refusal::DOWNGRADE_NONE.into());
         }
@@ -191,7 +191,7 @@ impl ServeStream for rpc::FullSnapshotRequest {
     }
 
     /// Streams the whole store in chunks. The last chunk is the SHA-256 of all the others.
-    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
+    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
         let request: Self = lines.only_request().await?;
         api.check(caller, || request.needs()).await?;
         let content = if request.authority.is_empty() {

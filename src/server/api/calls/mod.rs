@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   rpc::calls!    the path, etcd's service and method names, the request and response types; shared with clients
-//!   impl Serve     the permissions that a request needs, and the handler
-//!   CALLS          one row, which drives routing, authorization, metrics and the tests' tables
+//!   a handler      the permissions that a request needs, and the handler
+//!   CALLS          one entry, which drives routing, authorization, metrics and the tests' tables
 //! ```
 //!
 //! Handlers do not depend on the transport, which can be JSON over HTTP, WebSocket or gRPC.
@@ -19,8 +19,7 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
-#[cfg(feature = "grpc")]
-mod rows;
+mod response;
 mod serve;
 mod size;
 mod turn;
@@ -29,18 +28,18 @@ mod watch;
 
 use std::pin::Pin;
 
-pub(in crate::api) use self::{
+pub(crate) use self::{
     convert::{alarm_type, header},
     counters::Counters,
     maintenance::Hashes,
     size::check as check_size,
     turn::Turns,
-    watch::next as next_change,
+    watch::{next_message, next_while_connected},
 };
 use crate::{
     api::{
         Api,
-        forms::{Answer, Code, Fault, Lines, Refusal},
+        forms::{Answer, Code, Fault, HandlerResult, Lines, Refusal},
         rights::{Caller, Needs, OfUsers},
     },
     http::Closed,
@@ -55,14 +54,25 @@ trait Serve: Call {
         Needs::manage()
     }
 
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<Self::Response, Fault>;
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<Self::Response>;
 }
 
 /// The handler of a unary call that writes its own response, because the response is large or involves a long wait.
 trait ServeInto: Call {
     fn needs(&self) -> Needs;
 
-    async fn serve(self, api: &Api, caller: &Caller, answer: &mut Answer<'_, '_>) -> Result<(), Fault>;
+    async fn serve(self, api: &Api, caller: &Caller, answer: &mut Answer<'_, '_>) -> HandlerResult;
+}
+
+impl<C: Serve> ServeInto for C {
+    fn needs(&self) -> Needs {
+        Serve::needs(self)
+    }
+
+    async fn serve(self, api: &Api, caller: &Caller, answer: &mut Answer<'_, '_>) -> HandlerResult {
+        answer.message(&Serve::serve(self, api, caller).await?);
+        Ok(())
+    }
 }
 
 /// The handler of a call with a stream of responses.
@@ -70,12 +80,12 @@ trait ServeStream: StreamCall + 'static {
     fn needs(&self) -> Needs;
 
     /// If this returns a `Refusal`, the caller sends it to the client and ends the stream.
-    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault>;
+    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult;
 }
 
 /// One entry of the routing table `CALLS`.
-pub(in crate::api) struct Row {
-    pub(in crate::api) target: Target,
+pub(crate) struct Row {
+    pub(crate) target: Target,
     /// An alias for the call's path, from earlier versions of etcd.
     old_path: Option<&'static str>,
     server: Server,
@@ -100,14 +110,10 @@ type Unary = for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Answer<'_, '_>) ->
 type Stream = for<'a> fn(&'a Api, &'a Caller, &'a mut Lines<'_, '_>) -> Serving<'a>;
 
 /// Boxed, so that each call allocates only the size of its own future and small calls use little memory.
-type Serving<'a> = Pin<Box<dyn Future<Output = Result<(), Fault>> + 'a>>;
+type Serving<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
 
-const fn unary<C: Serve>() -> Row {
+const fn unary<C: ServeInto>() -> Row {
     row(C::TARGET, Server::Unary(serve::unary::<C>), || C::default().needs())
-}
-
-const fn into<C: ServeInto>() -> Row {
-    row(C::TARGET, Server::Unary(serve::into::<C>), || C::default().needs())
 }
 
 const fn stream<C: ServeStream>() -> Row {
@@ -138,26 +144,26 @@ impl Row {
         Row { is_turn: true, ..self.waits() }
     }
 
-    pub(in crate::api) fn is_decided_once(&self) -> bool {
+    pub(crate) fn is_decided_once(&self) -> bool {
         self.is_decided_once
     }
 
-    pub(in crate::api) fn may_last_long(&self) -> bool {
+    pub(crate) fn may_last_long(&self) -> bool {
         self.is_turn || matches!(self.server, Server::Stream(_))
     }
 
-    /// Returns whether this row handles requests of type `C`.
-    pub(in crate::api) fn takes<C: Call>(&self) -> bool {
+    /// Returns whether this endpoint handles requests of type `C`.
+    pub(crate) fn takes<C: Call>(&self) -> bool {
         self.target == C::TARGET
     }
 }
 
 static CALLS: &[Row] = &[
     // A linearizable read waits until this member has applied all acknowledged writes.
-    into::<rpc::RangeRequest>().on_learners().waits(),
-    into::<rpc::PutRequest>(),
-    into::<rpc::DeleteRangeRequest>(),
-    into::<rpc::TxnRequest>(),
+    unary::<rpc::RangeRequest>().on_learners().waits(),
+    unary::<rpc::PutRequest>(),
+    unary::<rpc::DeleteRangeRequest>(),
+    unary::<rpc::TxnRequest>(),
     unary::<rpc::CompactionRequest>(),
     stream::<rpc::WatchRequest>(),
     unary::<rpc::LeaseGrantRequest>(),
@@ -192,9 +198,9 @@ static CALLS: &[Row] = &[
     stream::<rpc::FullSnapshotRequest>().on_learners(),
     unary::<rpc::MoveLeaderRequest>(),
     unary::<rpc::DowngradeRequest>(),
-    into::<rpc::LockRequest>().waits_for_turn(),
+    unary::<rpc::LockRequest>().waits_for_turn(),
     unary::<rpc::UnlockRequest>(),
-    into::<rpc::CampaignRequest>().waits_for_turn(),
+    unary::<rpc::CampaignRequest>().waits_for_turn(),
     unary::<rpc::ProclaimRequest>(),
     unary::<rpc::LeaderRequest>(),
     stream::<rpc::LeaderRequest>(),
@@ -220,12 +226,12 @@ static CALLS: &[Row] = &[
     stream::<rpc::HealthCheckRequest>().on_learners(),
 ];
 
-pub(in crate::api) fn find(path: &str) -> Option<&'static Row> {
+pub(crate) fn find(path: &str) -> Option<&'static Row> {
     CALLS.iter().find(|row| row.target.path == path || row.old_path == Some(path))
 }
 
 /// Finds a call by its gRPC path, such as `/etcdserverpb.KV/Range`.
-pub(in crate::api) fn find_method(path: &str) -> Option<&'static Row> {
+pub(crate) fn find_method(path: &str) -> Option<&'static Row> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     CALLS.iter().find(|row| row.target.method == method && row.target.service == service)
 }

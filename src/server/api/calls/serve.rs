@@ -6,8 +6,8 @@ use solder_base::types::Error;
 use solder_client::rpc::{Call, service};
 
 use super::{
-    Answer, Api, Caller, Closed, Code, Fault, Lines, Refusal, Row, Serve, ServeInto, Server, Serving, Stream,
-    Unary, counters::Running,
+    Answer, Api, Caller, Closed, Code, Fault, Lines, Refusal, Row, ServeInto, Server, Serving, Stream, Unary,
+    counters::Running,
 };
 #[cfg(feature = "grpc")]
 use crate::api::forms::Grpc;
@@ -16,7 +16,8 @@ use crate::{
     http::{BodyError, Exchange},
 };
 
-pub(super) fn unary<'a, C: Serve>(
+/// Decodes and authorizes a unary request, and runs its handler.
+pub(super) fn unary<'a, C: ServeInto>(
     api: &'a Api,
     caller: &'a Caller,
     body: Vec<u8>,
@@ -25,24 +26,6 @@ pub(super) fn unary<'a, C: Serve>(
     Box::pin(async move {
         let request: C = answer.request(&body)?;
         // Free the body now, because the call may wait for a long time.
-        drop(body);
-        let served = async {
-            api.check(caller, || request.needs()).await?;
-            request.serve(api, caller).await
-        };
-        answer.message(&served.await.map_err(as_in_etcd::<C>)?);
-        Ok(())
-    })
-}
-
-pub(super) fn into<'a, C: ServeInto>(
-    api: &'a Api,
-    caller: &'a Caller,
-    body: Vec<u8>,
-    answer: &'a mut Answer<'_, '_>,
-) -> Serving<'a> {
-    Box::pin(async move {
-        let request: C = answer.request(&body)?;
         drop(body);
         let served = async {
             api.check(caller, || request.needs()).await?;
@@ -70,7 +53,7 @@ struct Request<'a> {
 }
 
 impl Api {
-    pub(in crate::api) async fn call(
+    pub(crate) async fn call(
         &self,
         row: &'static Row,
         caller: &Caller,
@@ -95,7 +78,7 @@ impl Api {
 
     /// Serves a call over gRPC.
     #[cfg(feature = "grpc")]
-    pub(in crate::api) async fn call_by_grpc(
+    pub(crate) async fn call_by_grpc(
         &self,
         row: &'static Row,
         caller: &Caller,
@@ -108,8 +91,7 @@ impl Api {
         let running = self.counters.start(row.target);
         let request = Request { api: self, row, caller, ending, running };
         if let Err(refusal) = request.check_leader() {
-            request.running.end(refusal.code);
-            return grpc.end(Err(&refusal));
+            return request.reject_grpc(&refusal, grpc);
         }
         // Boxed, so that a long-lived watch does not reserve memory for the unary future.
         match row.server {
@@ -177,18 +159,18 @@ impl Request<'_> {
     #[cfg(feature = "grpc")]
     async fn by_grpc(self, serve: Unary, grpc: &mut Grpc<'_>) -> Result<(), Closed> {
         match grpc.receive().await {
-            Ok(None) if grpc.stream.is_stopping() => {
-                self.running.end(Refusal::STOPPED.code);
-                grpc.end(Err(&Refusal::STOPPED))
-            }
+            Ok(None) if grpc.stream.is_stopping() => self.reject_grpc(&Refusal::STOPPED, grpc),
             // Treat a missing message as an empty request.
             Ok(body) => self.answer(serve, body.unwrap_or_default(), Answer::grpc(grpc)).await,
-            Err(Fault::Refused(refusal)) => {
-                self.running.end(refusal.code);
-                grpc.end(Err(&refusal))
-            }
+            Err(Fault::Refused(refusal)) => self.reject_grpc(&refusal, grpc),
             Err(Fault::Closed) => Err(Closed),
         }
+    }
+
+    #[cfg(feature = "grpc")]
+    fn reject_grpc(self, refusal: &Refusal, grpc: &mut Grpc<'_>) -> Result<(), Closed> {
+        self.running.end(refusal.code);
+        grpc.end(Err(refusal))
     }
 
     /// Rejects a client that requires a leader unless this member is current, so that the client tries another member.

@@ -6,7 +6,7 @@ use solder_base::types::{Command, CompareValue, Error, PutRequest, TxnOp, TxnReq
 const OVERHEAD_BYTES: usize = 16;
 
 /// Returns `RequestTooLarge` for a command that etcd would not propose.
-pub(in crate::api) fn check(command: &Command, bytes_max: usize) -> Result<(), Error> {
+pub(crate) fn check(command: &Command, bytes_max: usize) -> Result<(), Error> {
     if OVERHEAD_BYTES + command_bytes(command) > bytes_max { Err(Error::RequestTooLarge) } else { Ok(()) }
 }
 

@@ -1,16 +1,15 @@
 //! The code that `Lock` and `Campaign` share: join a queue of keys, wait to reach its front (the client's "turn"), and
 //! clean up if the client gives up.
 
-use std::cell::Cell;
-
 use futures_lite::future::or;
+use smol::lock::Semaphore;
 use solder_base::{
     signal::finished,
     types::{Bytes, LeaseId, Revision},
 };
 use solder_node::recipes::{self, Gone, Place};
 
-use super::{Answer, Api, Fault, Need, Needs, Refusal};
+use super::{Answer, Api, Fault, HandlerResult, Need, Needs, Refusal};
 use crate::api::forms::End;
 
 /// The TTL of the lease that is granted if the client supplies none, as in etcd. The server does not renew it.
@@ -20,26 +19,12 @@ const TTL_S: i64 = 60;
 /// handover also reads the rows of the queue, which is slow on a small board if the queue is long.
 const WAITING_MAX: usize = 1024;
 
-/// Counts the calls that are waiting for a lock or an election.
-#[derive(Default)]
-pub(in crate::api) struct Turns(Cell<usize>);
+/// Limits the number of calls that are waiting for a lock or an election.
+pub(crate) struct Turns(Semaphore);
 
-struct Waiting<'a>(&'a Cell<usize>);
-
-impl Turns {
-    /// Registers a waiting call. Returns `None` if the limit is reached.
-    fn wait(&self) -> Option<Waiting<'_>> {
-        let has_room = self.0.get() < WAITING_MAX;
-        has_room.then(|| {
-            self.0.set(self.0.get() + 1);
-            Waiting(&self.0)
-        })
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
+impl Default for Turns {
+    fn default() -> Turns {
+        Turns(Semaphore::new(WAITING_MAX))
     }
 }
 
@@ -50,10 +35,10 @@ pub(super) fn needs(name: &[u8], lease: i64) -> Needs {
 }
 
 /// A client's entry in a lock or election queue.
-pub(in crate::api) struct Turn<'a> {
+pub(crate) struct Turn<'a> {
     api: &'a Api,
-    pub(in crate::api) place: Place,
-    pub(in crate::api) lease: LeaseId,
+    pub(crate) place: Place,
+    pub(crate) lease: LeaseId,
     /// The server granted the lease. If the call fails, the client never learns its ID, so the server revokes it.
     is_own_lease: bool,
 }
@@ -68,12 +53,7 @@ enum Outcome {
 
 impl Api {
     /// Joins the queue of `name`. If `lease` is 0, grants a new lease for the entry.
-    pub(in crate::api) async fn queue(
-        &self,
-        name: &[u8],
-        lease: i64,
-        value: Bytes,
-    ) -> Result<Turn<'_>, Refusal> {
+    pub(crate) async fn queue(&self, name: &[u8], lease: i64, value: Bytes) -> Result<Turn<'_>, Refusal> {
         let is_own_lease = lease == 0;
         let lease = if is_own_lease {
             self.member.lease_grant(LeaseId::NONE, TTL_S).await.map_err(Refusal::of_write)?.0
@@ -101,11 +81,7 @@ impl Api {
 impl Turn<'_> {
     /// Waits until this entry is first in the queue, and returns the revision for the response header.
     /// `gone` is the error to return if the entry's key is deleted before then.
-    pub(in crate::api) async fn wait(
-        &self,
-        gone: Refusal,
-        answer: &mut Answer<'_, '_>,
-    ) -> Result<Revision, Fault> {
+    pub(crate) async fn wait(&self, gone: Refusal, answer: &mut Answer<'_, '_>) -> HandlerResult<Revision> {
         let result = self.wait_or_end(gone, answer).await;
         if result.is_err() && self.is_own_lease {
             Box::pin(self.api.give_back(self.lease)).await;
@@ -113,11 +89,11 @@ impl Turn<'_> {
         result
     }
 
-    async fn wait_or_end(&self, gone: Refusal, answer: &mut Answer<'_, '_>) -> Result<Revision, Fault> {
+    async fn wait_or_end(&self, gone: Refusal, answer: &mut Answer<'_, '_>) -> HandlerResult<Revision> {
         let outcome = match Box::pin(self.place.is_first()).await.transpose() {
             Some(turn) => Outcome::Turn(turn),
             None => {
-                let Some(_waiting) = self.api.turns.wait() else {
+                let Some(_waiting) = self.api.turns.0.try_acquire() else {
                     Box::pin(self.leave()).await;
                     return Err(Refusal::TURNS.into());
                 };
@@ -167,9 +143,9 @@ mod tests {
     #[test]
     fn the_number_of_waiting_calls_is_bounded() {
         let turns = Turns::default();
-        let mut waiting: Vec<Waiting<'_>> = (0..WAITING_MAX).filter_map(|_| turns.wait()).collect();
-        assert!(waiting.len() == WAITING_MAX && turns.wait().is_none());
+        let mut waiting: Vec<_> = (0..WAITING_MAX).filter_map(|_| turns.0.try_acquire()).collect();
+        assert!(waiting.len() == WAITING_MAX && turns.0.try_acquire().is_none());
         waiting.pop();
-        assert!(turns.wait().is_some());
+        assert!(turns.0.try_acquire().is_some());
     }
 }

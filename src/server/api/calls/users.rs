@@ -7,21 +7,21 @@ use solder_base::types::{AuthChange, AuthError, AuthState, KeyRange, Permission}
 use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType};
 use solder_node::{auth::Credential, member::Login};
 
-use super::{Api, Caller, Fault, Need, Needs, OfUsers, Refusal, Serve, invite};
+use super::{Api, Caller, HandlerResult, Need, Needs, OfUsers, Refusal, Serve, invite};
 
-/// Changes users and roles.
-async fn change<C: Call>(
+/// Applies a change to users or roles, and logs who made it.
+async fn apply_change<C: Call>(
     api: &Api,
     caller: &Caller,
     change: AuthChange,
-) -> Result<AuthChangeResponse, Fault> {
+) -> HandlerResult<AuthChangeResponse> {
     api.member.change_users(change).await.map_err(Refusal::of_write)?;
     log::info!("users and roles: {} by {caller} at {}", C::TARGET.method, api.from);
     Ok(AuthChangeResponse { header: Some(api.header()) })
 }
 
 impl Serve for rpc::AuthEnableRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<AuthChangeResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<AuthChangeResponse> {
         let users = api.member.newest_users().await?;
         // Try the change on a copy first, so that a rejected request does not revoke the invitations.
         let is_news = AuthState::clone(&users).apply(&AuthChange::Enable)?;
@@ -42,8 +42,8 @@ impl Serve for rpc::AuthEnableRequest {
 }
 
 impl Serve for rpc::AuthDisableRequest {
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
-        change::<Self>(api, caller, AuthChange::Disable).await
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
+        apply_change::<Self>(api, caller, AuthChange::Disable).await
     }
 }
 
@@ -52,7 +52,7 @@ impl Serve for rpc::AuthStatusRequest {
         Needs::of(Need::Known).for_users(OfUsers::RoleRoot)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AuthStatusResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthStatusResponse> {
         let users = api.member.newest_users().await?;
         let (enabled, auth_revision) = (users.is_enabled, users.revision);
         Ok(rpc::AuthStatusResponse { header: Some(api.header()), enabled, auth_revision })
@@ -66,7 +66,7 @@ impl Serve for rpc::AuthenticateRequest {
 
     /// Also accepts the name and secret of an access token, and returns them joined as the token. An access token needs
     /// no login, but etcd clients have no other way to pass a credential.
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<rpc::AuthenticateResponse, Fault> {
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<rpc::AuthenticateResponse> {
         let credential = Credential::of(self.name.clone(), &self.password);
         if let Some(credential) = credential.filter(|credential| api.access(credential.clone()).is_some()) {
             return Ok(rpc::AuthenticateResponse { header: Some(api.header()), token: credential.token() });
@@ -81,7 +81,7 @@ impl Serve for rpc::AuthenticateRequest {
 }
 
 impl Serve for rpc::AuthUserAddRequest {
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         // Check the name first, because hashing the password is slow.
         match &*self.name {
             "" => return Err(AuthError::UserNameEmpty.into()),
@@ -90,7 +90,7 @@ impl Serve for rpc::AuthUserAddRequest {
         }
         let has_none = self.options.is_some_and(|options| options.no_password);
         let password = if has_none { None } else { Some(api.passwords.hash(self.password).await?) };
-        change::<Self>(api, caller, AuthChange::AddUser { name: self.name, password }).await
+        apply_change::<Self>(api, caller, AuthChange::AddUser { name: self.name, password }).await
     }
 }
 
@@ -99,7 +99,7 @@ impl Serve for rpc::AuthUserGetRequest {
         Needs::of(Need::Manage).for_users(OfUsers::User(self.name.clone()))
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AuthUserGetResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthUserGetResponse> {
         let users = api.member.newest_users().await?;
         let user = users.users.get(&self.name).ok_or(AuthError::UserNotFound)?;
         Ok(rpc::AuthUserGetResponse {
@@ -110,43 +110,43 @@ impl Serve for rpc::AuthUserGetRequest {
 }
 
 impl Serve for rpc::AuthUserListRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AuthUserListResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthUserListResponse> {
         let users = api.member.newest_users().await?.users.keys().cloned().collect();
         Ok(rpc::AuthUserListResponse { header: Some(api.header()), users })
     }
 }
 
 impl Serve for rpc::AuthUserDeleteRequest {
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
-        change::<Self>(api, caller, AuthChange::DeleteUser { name: self.name }).await
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
+        apply_change::<Self>(api, caller, AuthChange::DeleteUser { name: self.name }).await
     }
 }
 
 impl Serve for rpc::AuthUserChangePasswordRequest {
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         if !api.member.newest_users().await?.users.contains_key(&self.name) {
             return Err(AuthError::UserNotFound.into());
         }
         let password = api.passwords.hash(self.password).await?;
-        change::<Self>(api, caller, AuthChange::SetPassword { name: self.name, password }).await
+        apply_change::<Self>(api, caller, AuthChange::SetPassword { name: self.name, password }).await
     }
 }
 
 impl Serve for rpc::AuthUserGrantRoleRequest {
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
-        change::<Self>(api, caller, AuthChange::GrantRole { user: self.user, role: self.role }).await
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
+        apply_change::<Self>(api, caller, AuthChange::GrantRole { user: self.user, role: self.role }).await
     }
 }
 
 impl Serve for rpc::AuthUserRevokeRoleRequest {
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
-        change::<Self>(api, caller, AuthChange::RevokeRole { user: self.name, role: self.role }).await
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
+        apply_change::<Self>(api, caller, AuthChange::RevokeRole { user: self.name, role: self.role }).await
     }
 }
 
 impl Serve for rpc::AuthRoleAddRequest {
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
-        change::<Self>(api, caller, AuthChange::AddRole { name: self.name }).await
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
+        apply_change::<Self>(api, caller, AuthChange::AddRole { name: self.name }).await
     }
 }
 
@@ -155,7 +155,7 @@ impl Serve for rpc::AuthRoleGetRequest {
         Needs::of(Need::Manage).for_users(OfUsers::Role(self.role.clone()))
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AuthRoleGetResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthRoleGetResponse> {
         let users = api.member.newest_users().await?;
         let permissions = users.roles.get(&self.role).ok_or(AuthError::RoleNotFound)?;
         Ok(rpc::AuthRoleGetResponse {
@@ -166,34 +166,34 @@ impl Serve for rpc::AuthRoleGetRequest {
 }
 
 impl Serve for rpc::AuthRoleListRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> Result<rpc::AuthRoleListResponse, Fault> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthRoleListResponse> {
         let roles = api.member.newest_users().await?.roles.keys().cloned().collect();
         Ok(rpc::AuthRoleListResponse { header: Some(api.header()), roles })
     }
 }
 
 impl Serve for rpc::AuthRoleDeleteRequest {
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
-        change::<Self>(api, caller, AuthChange::DeleteRole { name: self.role }).await
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
+        apply_change::<Self>(api, caller, AuthChange::DeleteRole { name: self.role }).await
     }
 }
 
 impl Serve for rpc::AuthRoleGrantPermissionRequest {
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
-        let permission = permission(self.perm.ok_or(AuthError::PermissionNotGiven)?);
-        change::<Self>(api, caller, AuthChange::GrantPermission { role: self.name, permission }).await
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
+        let permission = from_rpc_permission(self.perm.ok_or(AuthError::PermissionNotGiven)?);
+        apply_change::<Self>(api, caller, AuthChange::GrantPermission { role: self.name, permission }).await
     }
 }
 
 impl Serve for rpc::AuthRoleRevokePermissionRequest {
-    async fn serve(self, api: &Api, caller: &Caller) -> Result<AuthChangeResponse, Fault> {
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         let range = KeyRange { key: self.key, range_end: self.range_end };
-        change::<Self>(api, caller, AuthChange::RevokePermission { role: self.role, range }).await
+        apply_change::<Self>(api, caller, AuthChange::RevokePermission { role: self.role, range }).await
     }
 }
 
 /// As in etcd, an unknown type permits nothing.
-fn permission(given: rpc::Permission) -> Permission {
+fn from_rpc_permission(given: rpc::Permission) -> Permission {
     let reads = matches!(given.perm_type, PermissionType::Read | PermissionType::ReadWrite);
     let writes = matches!(given.perm_type, PermissionType::Write | PermissionType::ReadWrite);
     Permission { range: KeyRange { key: given.key, range_end: given.range_end }, reads, writes }

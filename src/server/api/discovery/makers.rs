@@ -31,7 +31,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(limits::DISCOVERY_STRANGER_EVE
 const ALL_AFTER: Duration = AGAIN_AFTER.saturating_mul(limits::DISCOVERY_STRANGER_TOKENS_MAX);
 
 /// Limits the concurrency and the per-client rate of token creation.
-pub(in crate::api) struct Makers {
+pub(crate) struct Makers {
     places: Semaphore,
     /// For each remote client, the time at which it has its full burst again. A client without an entry has it now.
     strangers: RefCell<BTreeMap<IpAddr, Instant>>,

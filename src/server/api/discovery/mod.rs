@@ -49,7 +49,7 @@ use crate::{
             query::{self, Query},
             refuse, status,
         },
-        rights::{Caller, Needs},
+        rights::Caller,
     },
     http::{BodyError, Closed, Exchange, Head, decode_query},
 };
@@ -109,7 +109,7 @@ pub(super) async fn handle(
     let has_token = matches!(place, Place::Below(..)) || api.options.discovery.public;
     if matches!(caller, Caller::Stranger(_)) && has_token && !exchange.is_tls() {
         api.member.allow(None);
-    } else if let Err(refusal) = api.authorize(caller, Needs::of(Need::Manage)).await {
+    } else if let Err(refusal) = api.require(caller, Need::Manage).await {
         return refuse(exchange, &refusal).await;
     }
     let Place::Below(token, name) = place else {
@@ -155,7 +155,7 @@ async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) ->
         let cause = "a registration cannot be changed, only made: use prevExist=false";
         return Err(Kind::Field.because(cause).into());
     }
-    let form = form(exchange).await?;
+    let form = read_form(exchange).await?;
     let value = match &form[..] {
         [(name, value)] if name == "value" => value,
         _ => return Err(Kind::Form.because("one field is expected: value=NAME=URL").into()),
@@ -166,7 +166,7 @@ async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) ->
 }
 
 /// Reads the body as a form, as browsers and etcd send it.
-async fn form(exchange: &mut Exchange<'_>) -> Result<Vec<(String, String)>, Fault> {
+async fn read_form(exchange: &mut Exchange<'_>) -> Result<Vec<(String, String)>, Fault> {
     let body = match exchange.body(FORM_BYTES_MAX).await {
         Ok(body) => body,
         Err(BodyError::Closed) => return Err(Fault::Closed),

@@ -20,7 +20,7 @@ pub(super) const SIZE: &str = "_config/size";
 
 /// A parsed discovery path.
 #[derive(Clone, Debug, PartialEq)]
-pub(in crate::api) enum Place {
+pub(crate) enum Place {
     New,
     /// A token and the path under it: empty (the token itself), `_config/size`, or a member ID.
     Below(Token, String),
@@ -31,7 +31,7 @@ pub(in crate::api) enum Place {
 pub struct Token(String);
 
 /// Parses a path. Returns `None` if it is not a discovery path.
-pub(in crate::api) fn find(path: &str) -> Option<Place> {
+pub(crate) fn find(path: &str) -> Option<Place> {
     if path == "/new" {
         return Some(Place::New);
     }

@@ -1,12 +1,10 @@
 //! Long polling for the next member of a token. A watch only wakes the task. The result is always read from the store,
 //! so past and future indexes are handled the same way.
 
-use futures_lite::future;
-use solder_base::signal::returning;
 use solder_node::member::{WatchId, WatchNews, WatchRequest};
 
 use super::{Api, Exchange, Fault, Node, Refusal, Registry, Token, document, reply, status};
-use crate::api::calls::next_change;
+use crate::api::calls::next_while_connected;
 
 /// What a client waits for.
 pub(super) struct Wanted<'n> {
@@ -38,7 +36,6 @@ pub(super) async fn wait(
     let progress_notify = Some(api.options.discovery.poll);
     let request = WatchRequest { range: token.keys(), progress_notify, ..WatchRequest::default() };
     stream.create(WatchId(0), request)?;
-    let room = exchange.room();
     loop {
         let registry = Registry::read(api, token).await?;
         let index = registry.index();
@@ -50,9 +47,7 @@ pub(super) async fn wait(
             return Ok(reply(exchange, status::OK, index, &body).await?);
         }
         drop(registry);
-        let news = async { Some(next_change(&mut stream, &room).await.map(|news| news.what)) };
-        let gone = returning(exchange.closed(), None);
-        match future::or(gone, news).await {
+        match next_while_connected(&mut stream, exchange).await.map(|next| next.map(|message| message.what)) {
             Some(Err(error)) => return Err(Refusal::from(error).into()),
             Some(Ok(WatchNews::Events(_) | WatchNews::Part(_))) => {}
             Some(Ok(WatchNews::Progress | WatchNews::Compacted(_))) | None => {

@@ -11,7 +11,7 @@ use solder_node::member;
 
 use super::{Api, Closed, Exchange, FORM_BYTES_MAX, Refusal, Token, query, status};
 use crate::api::forms::{
-    Fault, reply_refusal,
+    Fault, HandlerResult, reply_refusal,
     text::{self, text_head},
 };
 
@@ -34,7 +34,7 @@ pub(super) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Result<(),
     }
 }
 
-async fn make(api: &Api, exchange: &mut Exchange<'_>) -> Result<String, Fault> {
+async fn make(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<String> {
     let options = &api.options.discovery;
     if !options.public && !exchange.is_from_here() {
         return Err(Refusal::TOKEN_OF_STRANGER.into());
@@ -47,7 +47,7 @@ async fn make(api: &Api, exchange: &mut Exchange<'_>) -> Result<String, Fault> {
     if api.member.only_listens() {
         return Err(Refusal::from(Error::IsLearner).into());
     }
-    let size = size(exchange).await?;
+    let size = requested_size(exchange).await?;
     let _place = api.makers.place().ok_or(Refusal::TOKENS_AT_ONCE)?;
     if api.count(Token::all(), false).await? >= options.tokens_max {
         return Err(Refusal::too_many_tokens(options.tokens_max).into());
@@ -70,7 +70,7 @@ async fn make(api: &Api, exchange: &mut Exchange<'_>) -> Result<String, Fault> {
 }
 
 /// The size from the query, or from the form in the body.
-async fn size(exchange: &mut Exchange<'_>) -> Result<u8, Fault> {
+async fn requested_size(exchange: &mut Exchange<'_>) -> HandlerResult<u8> {
     let body = exchange.body(FORM_BYTES_MAX).await?;
     let form = std::str::from_utf8(&body).map_err(|_| Refusal::ESCAPE)?;
     let pairs = format!("{}&{form}", exchange.query().unwrap_or_default());

@@ -12,7 +12,7 @@ use solder_client::rpc::{self, Message, Value};
 use super::grpc::Grpc;
 use super::{
     ending::Ending,
-    errors::{Code, Fault, Refusal, status},
+    errors::{Code, Fault, HandlerResult, Refusal, status},
 };
 use crate::{
     api::LARGE_BYTES,
@@ -28,17 +28,17 @@ const ITEMS_MAX: usize = 16_384;
 /// Enough for the response to a get of a short value.
 const USUAL_BYTES: usize = 512;
 
-pub(in crate::api) const JSON: Head<'static> = Head {
+pub(crate) const JSON: Head<'static> = Head {
     status: status::OK,
     content_type: "application/json",
     headers: &[("Grpc-Metadata-Content-Type", "application/grpc")],
 };
 
 /// The writer of a unary response, for any transport.
-pub(in crate::api) struct Answer<'w, 'x> {
-    pub(in crate::api) out: Vec<u8>,
+pub(crate) struct Answer<'w, 'x> {
+    pub(crate) out: Vec<u8>,
     /// The client's timeout and leader requirement, for calls that wait.
-    pub(in crate::api) ending: Ending,
+    pub(crate) ending: Ending,
     wire: Wire<'w, 'x>,
     begun: bool,
 }
@@ -53,7 +53,7 @@ enum Wire<'w, 'x> {
 
 /// Why a waiting call can stop waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::api) enum End {
+pub(crate) enum End {
     /// The client has disconnected.
     Client,
     /// The server is shutting down, so the client has to retry on another member.
@@ -61,24 +61,24 @@ pub(in crate::api) enum End {
 }
 
 impl<'w, 'x> Answer<'w, 'x> {
-    pub(in crate::api) fn http(exchange: &'w mut Exchange<'x>) -> Answer<'w, 'x> {
+    pub(crate) fn http(exchange: &'w mut Exchange<'x>) -> Answer<'w, 'x> {
         let out = Vec::with_capacity(USUAL_BYTES);
         Answer { out, ending: Ending::default(), wire: Wire::Http(exchange), begun: false }
     }
 
-    pub(in crate::api) fn socket(socket: &'w mut WebSocket<'x>) -> Answer<'w, 'x> {
+    pub(crate) fn socket(socket: &'w mut WebSocket<'x>) -> Answer<'w, 'x> {
         let out = Vec::with_capacity(USUAL_BYTES);
         Answer { out, ending: Ending::default(), wire: Wire::Socket(socket), begun: false }
     }
 
     #[cfg(feature = "grpc")]
-    pub(in crate::api) fn grpc(grpc: &'w mut Grpc<'x>) -> Answer<'w, 'x> {
+    pub(crate) fn grpc(grpc: &'w mut Grpc<'x>) -> Answer<'w, 'x> {
         Answer { out: Vec::new(), ending: Ending::default(), wire: Wire::Grpc(grpc), begun: false }
     }
 
     /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write protobuf.
     #[cfg(feature = "grpc")]
-    pub(in crate::api) fn as_grpc(&mut self) -> Option<&mut Grpc<'x>> {
+    pub(crate) fn as_grpc(&mut self) -> Option<&mut Grpc<'x>> {
         match &mut self.wire {
             Wire::Grpc(grpc) => Some(grpc),
             Wire::Http(_) | Wire::Socket(_) => None,
@@ -86,7 +86,7 @@ impl<'w, 'x> Answer<'w, 'x> {
     }
 
     /// Decodes the request as JSON or protobuf, depending on the transport.
-    pub(in crate::api) fn request<M: Message + Value>(&self, body: &[u8]) -> Result<M, Refusal> {
+    pub(crate) fn request<M: Message + Value>(&self, body: &[u8]) -> Result<M, Refusal> {
         match &self.wire {
             Wire::Http(_) | Wire::Socket(_) => bounded(|| rpc::decode(body)),
             #[cfg(feature = "grpc")]
@@ -95,7 +95,7 @@ impl<'w, 'x> Answer<'w, 'x> {
     }
 
     /// Waits until the client disconnects or the server shuts down. Cancel-safe.
-    pub(in crate::api) async fn ended(&mut self) -> End {
+    pub(crate) async fn ended(&mut self) -> End {
         let is_stopping = match &mut self.wire {
             Wire::Http(exchange) => {
                 exchange.closed().await;
@@ -114,7 +114,7 @@ impl<'w, 'x> Answer<'w, 'x> {
         if is_stopping { End::Server } else { End::Client }
     }
 
-    pub(in crate::api) fn message(&mut self, message: &(impl Message + Value)) {
+    pub(crate) fn message(&mut self, message: &(impl Message + Value)) {
         match &self.wire {
             Wire::Http(_) | Wire::Socket(_) => rpc::encode_into(message, &mut self.out),
             #[cfg(feature = "grpc")]
@@ -123,7 +123,7 @@ impl<'w, 'x> Answer<'w, 'x> {
     }
 
     /// Sends the buffer if it holds at least one slice. Call this regularly while writing a large response.
-    pub(in crate::api) async fn spill(&mut self) -> Result<(), Fault> {
+    pub(crate) async fn spill(&mut self) -> HandlerResult {
         if self.out.len() < SLICE_BYTES {
             return Ok(());
         }
@@ -146,7 +146,7 @@ impl<'w, 'x> Answer<'w, 'x> {
     }
 
     /// Writes one row. Sends a large value in pieces.
-    pub(in crate::api) async fn row(&mut self, row: rpc::KeyValueAt<'_>) -> Result<(), Fault> {
+    pub(crate) async fn row(&mut self, row: rpc::KeyValueAt<'_>) -> HandlerResult {
         if row.value.len() < LARGE_BYTES {
             row.write(&mut self.out);
             return Ok(());
@@ -160,7 +160,7 @@ impl<'w, 'x> Answer<'w, 'x> {
     }
 
     /// Holds the memory share of the data that is being written. Call this with `None` before reading more.
-    pub(in crate::api) fn keep(&self, share: Option<Share>) {
+    pub(crate) fn keep(&self, share: Option<Share>) {
         match &self.wire {
             Wire::Http(exchange) => exchange.keep(share),
             Wire::Socket(socket) => socket.keep(share),
@@ -170,7 +170,7 @@ impl<'w, 'x> Answer<'w, 'x> {
     }
 
     /// Sends the rest of the response, or the error if nothing has been sent yet.
-    pub(in crate::api) async fn conclude(self, result: Result<(), Fault>) -> Result<(), Closed> {
+    pub(crate) async fn conclude(self, result: HandlerResult) -> Result<(), Closed> {
         let exchange = match self.wire {
             Wire::Http(exchange) => exchange,
             Wire::Socket(socket) => {
@@ -215,7 +215,7 @@ pub(super) fn bounded<M, E: Into<Refusal>>(decode: impl FnOnce() -> Result<M, E>
 }
 
 /// Sends the JSON error response of a unary call.
-pub(in crate::api) async fn refuse(exchange: &mut Exchange<'_>, refusal: &Refusal) -> Result<(), Closed> {
+pub(crate) async fn refuse(exchange: &mut Exchange<'_>, refusal: &Refusal) -> Result<(), Closed> {
     // As in etcd's gateway.
     let asks = [("WWW-Authenticate", &*refusal.message)];
     let headers = if refusal.code == Code::Unauthenticated { &asks[..] } else { &[] };
@@ -223,7 +223,7 @@ pub(in crate::api) async fn refuse(exchange: &mut Exchange<'_>, refusal: &Refusa
 }
 
 /// Sends an error response with the route's own `head` and `body`. The status and `Retry-After` come from `refusal`.
-pub(in crate::api) async fn reply_refusal(
+pub(crate) async fn reply_refusal(
     exchange: &mut Exchange<'_>,
     refusal: &Refusal,
     head: Head<'_>,

@@ -15,21 +15,21 @@ use crate::{api::Api, http::Requester};
 
 /// The deadline and the leader requirement from a request's headers.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::api) struct Ending {
+pub(crate) struct Ending {
     /// The client would rather try another member than use one without a leader.
-    pub(in crate::api) wants_leader: bool,
+    pub(crate) wants_leader: bool,
     until: Option<Instant>,
 }
 
 impl Ending {
-    pub(in crate::api) fn of(requester: &Requester<'_>) -> Result<Ending, Refusal> {
+    pub(crate) fn of(requester: &Requester<'_>) -> Result<Ending, Refusal> {
         let timeout = requester.header("grpc-timeout").filter(|text| !text.is_empty());
         let timeout = timeout.map(|text| {
             let wrong = || {
                 let message = format!("invalid grpc-timeout: {}", String::from_utf8_lossy(text));
                 Refusal::told(Code::InvalidArgument, message)
             };
-            time(text).ok_or_else(wrong)
+            parse_timeout(text).ok_or_else(wrong)
         });
         let timeout = timeout.transpose()?.filter(|time| !time.is_zero());
         // etcd clients send this metadata to require a leader.
@@ -39,12 +39,12 @@ impl Ending {
     }
 
     /// Returns whether the request has a timeout. Most requests have none.
-    pub(in crate::api) fn is_limited(self) -> bool {
+    pub(crate) fn is_limited(self) -> bool {
         self.until.is_some()
     }
 
     /// Returns after the client's timeout.
-    pub(in crate::api) async fn timeout(self) -> Refusal {
+    pub(crate) async fn timeout(self) -> Refusal {
         match self.until {
             Some(until) => drop(Timer::at(until).await),
             None => pending().await,
@@ -54,7 +54,7 @@ impl Ending {
 
     /// Returns a future that completes when a stream or a waiting call has to end. Returns `None` if the request has
     /// neither header, so that it needs no allocation.
-    pub(in crate::api) fn of_long(self, api: &Api) -> Option<Pin<Box<dyn Future<Output = Refusal> + '_>>> {
+    pub(crate) fn of_long(self, api: &Api) -> Option<Pin<Box<dyn Future<Output = Refusal> + '_>>> {
         let lost = async move {
             if self.wants_leader {
                 api.member.leader_lost().await
@@ -69,7 +69,7 @@ impl Ending {
 }
 
 /// Parses a gRPC timeout, which is a number and a unit: `5S`, `100m`.
-fn time(text: &[u8]) -> Option<Duration> {
+fn parse_timeout(text: &[u8]) -> Option<Duration> {
     let (unit, digits) = text.split_last()?;
     let nanoseconds: u64 = match unit {
         b'H' => 3_600_000_000_000,
@@ -96,12 +96,12 @@ mod tests {
     fn times_as_in_grpc() {
         let good = [("5S", 5000), ("100m", 100), ("2M", 120_000), ("1H", 3_600_000), ("7000u", 7), ("0m", 0)];
         for (text, ms) in good {
-            assert_eq!(time(text.as_bytes()), Some(Duration::from_millis(ms)), "{text}");
+            assert_eq!(parse_timeout(text.as_bytes()), Some(Duration::from_millis(ms)), "{text}");
         }
-        assert!(time(b"99999999999999H").is_some_and(|time| time > Duration::from_secs(1 << 30)));
-        assert_eq!(time(b"-5S"), Some(Duration::from_nanos(1)));
+        assert!(parse_timeout(b"99999999999999H").is_some_and(|time| time > Duration::from_secs(1 << 30)));
+        assert_eq!(parse_timeout(b"-5S"), Some(Duration::from_nanos(1)));
         for bad in ["", "S", "5", "5s", "5 S", "1.5S", "99999999999999999999S"] {
-            assert_eq!(time(bad.as_bytes()), None, "{bad}");
+            assert_eq!(parse_timeout(bad.as_bytes()), None, "{bad}");
         }
     }
 }

@@ -10,25 +10,25 @@ use solder_node::member::InviteError;
 use crate::http::{BodyError, Closed};
 
 /// HTTP statuses for responses that do not come from a `Refusal`.
-pub(in crate::api) mod status {
-    pub(in crate::api) const OK: u16 = 200;
-    pub(in crate::api) const ACCEPTED: u16 = 202;
-    pub(in crate::api) const CREATED: u16 = 201;
-    pub(in crate::api) const MOVED: u16 = 301;
-    pub(in crate::api) const NOT_MODIFIED: u16 = 304;
-    pub(in crate::api) const BAD_REQUEST: u16 = 400;
-    pub(in crate::api) const UNAUTHORIZED: u16 = 401;
-    pub(in crate::api) const FORBIDDEN: u16 = 403;
-    pub(in crate::api) const NOT_FOUND: u16 = 404;
-    pub(in crate::api) const METHOD_NOT_ALLOWED: u16 = 405;
-    pub(in crate::api) const PRECONDITION_FAILED: u16 = 412;
-    pub(in crate::api) const UNSUPPORTED: u16 = 415;
-    pub(in crate::api) const UNAVAILABLE: u16 = 503;
+pub(crate) mod status {
+    pub(crate) const OK: u16 = 200;
+    pub(crate) const ACCEPTED: u16 = 202;
+    pub(crate) const CREATED: u16 = 201;
+    pub(crate) const MOVED: u16 = 301;
+    pub(crate) const NOT_MODIFIED: u16 = 304;
+    pub(crate) const BAD_REQUEST: u16 = 400;
+    pub(crate) const UNAUTHORIZED: u16 = 401;
+    pub(crate) const FORBIDDEN: u16 = 403;
+    pub(crate) const NOT_FOUND: u16 = 404;
+    pub(crate) const METHOD_NOT_ALLOWED: u16 = 405;
+    pub(crate) const PRECONDITION_FAILED: u16 = 412;
+    pub(crate) const UNSUPPORTED: u16 = 415;
+    pub(crate) const UNAVAILABLE: u16 = 503;
 }
 
 /// gRPC's codes. They display as in the label `grpc_code` of etcd's metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-pub(in crate::api) enum Code {
+pub(crate) enum Code {
     #[display("OK")]
     Ok = 0,
     Canceled = 1,
@@ -49,7 +49,7 @@ pub(in crate::api) enum Code {
 
 impl Code {
     /// As grpc-gateway's `HTTPStatusFromCode`.
-    pub(in crate::api) fn status(self) -> u16 {
+    pub(crate) fn status(self) -> u16 {
         match self {
             Code::Ok => status::OK,
             Code::Canceled => 499,
@@ -68,20 +68,20 @@ impl Code {
 
 /// An API error: the reason why a request was rejected or failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::api) struct Refusal {
-    pub(in crate::api) code: Code,
+pub(crate) struct Refusal {
+    pub(crate) code: Code,
     /// etcd's message, if etcd has one for this error. Clients match on it.
-    pub(in crate::api) message: Cow<'static, str>,
+    pub(crate) message: Cow<'static, str>,
     /// The cause and the fix, for people. It is sent in a separate field, which etcd clients ignore.
-    pub(in crate::api) explanation: Option<String>,
+    pub(crate) explanation: Option<String>,
     /// The time after which the same request may succeed, where it is known.
-    pub(in crate::api) retry_after_s: Option<u64>,
+    pub(crate) retry_after_s: Option<u64>,
     /// The member error that this was converted from, if any.
-    pub(in crate::api) error: Option<Error>,
+    pub(crate) error: Option<Error>,
 }
 
 impl Refusal {
-    pub(in crate::api) fn told(code: Code, message: impl Into<Cow<'static, str>>) -> Refusal {
+    pub(crate) fn told(code: Code, message: impl Into<Cow<'static, str>>) -> Refusal {
         Refusal { code, message: message.into(), explanation: None, retry_after_s: None, error: None }
     }
 
@@ -89,74 +89,71 @@ impl Refusal {
         Refusal { code, message: Cow::Borrowed(message), explanation: None, retry_after_s: None, error: None }
     }
 
-    pub(in crate::api) const METHOD: Refusal = Refusal::fixed(Code::Unimplemented, "Method Not Allowed");
-    pub(in crate::api) const PATH: Refusal = Refusal::fixed(Code::NotFound, "Not Found");
-    pub(in crate::api) const ABSENT: Refusal =
+    pub(crate) const METHOD: Refusal = Refusal::fixed(Code::Unimplemented, "Method Not Allowed");
+    pub(crate) const PATH: Refusal = Refusal::fixed(Code::NotFound, "Not Found");
+    pub(crate) const ABSENT: Refusal =
         Refusal::fixed(Code::Unimplemented, "not implemented by this version of solder");
-    pub(in crate::api) const OTHER_CA: Refusal = Refusal::fixed(
+    pub(crate) const OTHER_CA: Refusal = Refusal::fixed(
         Code::PermissionDenied,
         "nothing was saved: the key in that data directory belongs to no member of the saved cluster: name the data directory \
          of a member with --with-authority=DIR",
     );
-    pub(in crate::api) const NO_CA_KEY: Refusal = Refusal::fixed(
+    pub(crate) const NO_CA_KEY: Refusal = Refusal::fixed(
         Code::FailedPrecondition,
         "this member has no CA key, so it cannot save the cluster's invitations: name a voter with --endpoints",
     );
-    pub(in crate::api) const MEMBER_URLS: Refusal =
+    pub(crate) const MEMBER_URLS: Refusal =
         Refusal::fixed(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
-    pub(in crate::api) const NO_SETTINGS: Refusal = Refusal::fixed(
+    pub(crate) const NO_SETTINGS: Refusal = Refusal::fixed(
         Code::InvalidArgument,
         "there is no setting to change: give heartbeatInterval, electionTimeout (in milliseconds), voters, replaceAfter (in \
          seconds), maxLearners or size",
     );
-    pub(in crate::api) const DOWNGRADE_FORMAT: Refusal =
+    pub(crate) const DOWNGRADE_FORMAT: Refusal =
         Refusal::fixed(Code::InvalidArgument, "etcdserver: wrong downgrade target version format");
-    pub(in crate::api) const DOWNGRADE_TARGET: Refusal =
+    pub(crate) const DOWNGRADE_TARGET: Refusal =
         Refusal::fixed(Code::InvalidArgument, "etcdserver: invalid downgrade target version");
-    pub(in crate::api) const DOWNGRADE_NONE: Refusal =
+    pub(crate) const DOWNGRADE_NONE: Refusal =
         Refusal::fixed(Code::FailedPrecondition, "etcdserver: no inflight downgrade job");
-    pub(in crate::api) const MALFORMED_BODY: Refusal =
+    pub(crate) const MALFORMED_BODY: Refusal =
         Refusal::fixed(Code::InvalidArgument, "the chunks of the body are malformed");
-    pub(in crate::api) const BUSY: Refusal =
+    pub(crate) const BUSY: Refusal =
         Refusal::fixed(Code::Unavailable, "too many requests have large bodies: try again later");
-    pub(in crate::api) const ESCAPE: Refusal =
+    pub(crate) const ESCAPE: Refusal =
         Refusal::fixed(Code::InvalidArgument, "the path has a % without two hex digits");
-    pub(in crate::api) const REVISION: Refusal =
-        Refusal::fixed(Code::InvalidArgument, "rev is not a revision");
-    pub(in crate::api) const ETAG: Refusal =
+    pub(crate) const REVISION: Refusal = Refusal::fixed(Code::InvalidArgument, "rev is not a revision");
+    pub(crate) const ETAG: Refusal =
         Refusal::fixed(Code::InvalidArgument, "If-Match has something else than entity tags such as \"7\"");
 
-    pub(in crate::api) const SESSION_EXPIRED: Refusal =
-        Refusal::fixed(Code::Unknown, "mutex: session is expired");
-    pub(in crate::api) const NOT_ELECTED: Refusal = Refusal::fixed(Code::Unknown, "election: not leader");
-    pub(in crate::api) const NONE_ELECTED: Refusal = Refusal::fixed(Code::Unknown, "election: no leader");
-    pub(in crate::api) const LEADER_FIELD: Refusal =
+    pub(crate) const SESSION_EXPIRED: Refusal = Refusal::fixed(Code::Unknown, "mutex: session is expired");
+    pub(crate) const NOT_ELECTED: Refusal = Refusal::fixed(Code::Unknown, "election: not leader");
+    pub(crate) const NONE_ELECTED: Refusal = Refusal::fixed(Code::Unknown, "election: no leader");
+    pub(crate) const LEADER_FIELD: Refusal =
         Refusal::fixed(Code::Unknown, "\"leader\" field must be provided");
-    pub(in crate::api) const TURNS: Refusal = Refusal::fixed(
+    pub(crate) const TURNS: Refusal = Refusal::fixed(
         Code::Unavailable,
         "too many calls wait for their turn on this board: ask another one",
     );
-    pub(in crate::api) const STOPPED: Refusal =
-        Refusal::fixed(Code::Unavailable, "etcdserver: server stopped");
+    pub(crate) const STOPPED: Refusal = Refusal::fixed(Code::Unavailable, "etcdserver: server stopped");
 
-    pub(in crate::api) const TOKEN_SIZE: Refusal =
+    pub(crate) const TOKEN_SIZE: Refusal =
         Refusal::fixed(Code::InvalidArgument, "size is not a whole number from 1 to 9");
-    pub(in crate::api) const TOKEN_OF_STRANGER: Refusal = Refusal::fixed(
+    pub(crate) const TOKEN_OF_STRANGER: Refusal = Refusal::fixed(
         Code::PermissionDenied,
         "discovery tokens are made only for clients on this board itself: ask at a loopback address, or start the board with \
          --discovery-public",
     );
-    pub(in crate::api) const TOKEN_OF_PAGE: Refusal =
+    pub(crate) const TOKEN_OF_PAGE: Refusal =
         Refusal::fixed(Code::PermissionDenied, "web pages of other sites cannot make discovery tokens");
-    pub(in crate::api) const TOO_MANY_LOGINS: Refusal = Refusal::fixed(
+    pub(crate) const TOO_MANY_LOGINS: Refusal = Refusal::fixed(
         Code::ResourceExhausted,
         "etcdserver: too many requests: this board checks one password at a time: try again later",
     );
-    pub(in crate::api) const TOKENS_AT_ONCE: Refusal =
+    pub(crate) const TOKENS_AT_ONCE: Refusal =
         Refusal::fixed(Code::Unavailable, "too many discovery tokens are being made: try again later");
 
     /// The limit on tokens is reached.
-    pub(in crate::api) fn too_many_tokens(most: u64) -> Refusal {
+    pub(crate) fn too_many_tokens(most: u64) -> Refusal {
         let days = limits::DISCOVERY_TTL_S / 86_400;
         let message = format!(
             "there are {most} discovery tokens, and no more are allowed: each expires {days} days after it was made"
@@ -165,7 +162,7 @@ impl Refusal {
     }
 
     /// A remote client has reached its rate limit for discovery tokens. It may create the next token after `left`.
-    pub(in crate::api) fn too_many_tokens_of_stranger(left: Duration) -> Refusal {
+    pub(crate) fn too_many_tokens_of_stranger(left: Duration) -> Refusal {
         let seconds = (left + Duration::from_millis(999)).as_secs();
         let (most, minutes) = (limits::DISCOVERY_STRANGER_TOKENS_MAX, seconds.div_ceil(60));
         let message = format!(
@@ -175,25 +172,25 @@ impl Refusal {
     }
 
     /// A request that is larger than etcd's gRPC server would accept, counted without base64.
-    pub(in crate::api) fn too_large(bytes: usize, bytes_max: usize) -> Refusal {
+    pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> Refusal {
         let message = format!("grpc: received message larger than max ({bytes} vs. {bytes_max})");
         Refusal::told(Code::ResourceExhausted, message)
     }
 
-    pub(in crate::api) fn parameter(name: &str, known: &[&str]) -> Refusal {
+    pub(crate) fn parameter(name: &str, known: &[&str]) -> Refusal {
         let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
         let message = format!("unknown parameter {name:?}: there are {known}");
         Refusal::told(Code::InvalidArgument, message)
     }
 
-    pub(in crate::api) fn switch(name: &str, value: &str) -> Refusal {
+    pub(crate) fn switch(name: &str, value: &str) -> Refusal {
         let message = format!("{name}: {value:?} is neither true nor false");
         Refusal::told(Code::InvalidArgument, message)
     }
 
     /// Converts to code `Unknown` and replaces the message's `etcdserver` prefix. etcd does not map these errors to
     /// gRPC codes in locks, elections and some operator calls.
-    pub(in crate::api) fn unmapped(self, prefix: &str) -> Refusal {
+    pub(crate) fn unmapped(self, prefix: &str) -> Refusal {
         let rest = self.message.strip_prefix("etcdserver: ").unwrap_or(&self.message);
         Refusal {
             message: format!("{prefix}: {rest}").into(),
@@ -203,19 +200,24 @@ impl Refusal {
         }
     }
 
+    /// Adds an explanation for people: the cause and the fix.
+    pub(crate) fn because(self, why: impl Into<String>) -> Refusal {
+        Refusal { explanation: Some(why.into()), ..self }
+    }
+
     /// Removes the explanation. In etcd, the errors of streams have no extra fields.
-    pub(in crate::api) fn plain(self) -> Refusal {
+    pub(crate) fn plain(self) -> Refusal {
         Refusal { explanation: None, ..self }
     }
 
     /// A local failure with a Solder-specific message.
-    pub(in crate::api) fn unknown(message: String) -> Refusal {
+    pub(crate) fn unknown(message: String) -> Refusal {
         Refusal::told(Code::Unknown, message)
     }
 
     /// Converts the error of a write. Unlike a read, a write that timed out may still take effect, so etcd reports
     /// the two timeouts differently.
-    pub(in crate::api) fn of_write(error: Error) -> Refusal {
+    pub(crate) fn of_write(error: Error) -> Refusal {
         match error {
             Error::Timeout => Refusal::fixed(Code::DeadlineExceeded, "context deadline exceeded"),
             error => error.into(),
@@ -224,33 +226,31 @@ impl Refusal {
 
     /// The candidate's key was deleted, or its lease expired or was revoked, before it became the leader. etcd would
     /// report that the candidate has won.
-    pub(in crate::api) fn candidate_gone() -> Refusal {
-        let explanation =
-            Some("the candidate's key is gone: its lease has ended, or it has resigned".to_owned());
-        Refusal { explanation, ..Refusal::NOT_ELECTED }
+    pub(crate) fn candidate_gone() -> Refusal {
+        Refusal::NOT_ELECTED.because("the candidate's key is gone: its lease has ended, or it has resigned")
     }
 
     /// Converts an error for the lock and election services. There, etcd passes on the message but not the code.
     /// Solder keeps the codes that make clients retry on another member.
-    pub(in crate::api) fn of_recipe(self) -> Refusal {
+    pub(crate) fn of_recipe(self) -> Refusal {
         match self.code {
             Code::Unavailable | Code::DeadlineExceeded => self,
             _ => Refusal { code: Code::Unknown, ..self },
         }
     }
 
-    pub(in crate::api) fn status(&self) -> u16 {
+    pub(crate) fn status(&self) -> u16 {
         self.code.status()
     }
 
     /// Returns whether a missing leader could be the cause.
-    pub(in crate::api) fn is_for_lack_of_leader(&self) -> bool {
+    pub(crate) fn is_for_lack_of_leader(&self) -> bool {
         matches!(self.code, Code::DeadlineExceeded | Code::Unavailable)
             || self.error == Some(Error::NotLeader)
     }
 
     /// The message and its explanation in one line.
-    pub(in crate::api) fn text(&self) -> Cow<'_, str> {
+    pub(crate) fn text(&self) -> Cow<'_, str> {
         match &self.explanation {
             Some(why) => explained(&self.message, why).into(),
             None => Cow::Borrowed(&self.message),
@@ -258,12 +258,12 @@ impl Refusal {
     }
 
     /// The response body of a failed unary call.
-    pub(in crate::api) fn body(&self) -> Vec<u8> {
+    pub(crate) fn body(&self) -> Vec<u8> {
         self.json(self.message.to_string())
     }
 
     /// The last line of a failed stream.
-    pub(in crate::api) fn line(&self) -> Vec<u8> {
+    pub(crate) fn line(&self) -> Vec<u8> {
         [b"{\"error\":", &self.json(String::new())[..], b"}"].concat()
     }
 
@@ -388,22 +388,24 @@ impl From<ParseError> for Refusal {
 
 /// Why a handler failed: an API error to send to the client, or a connection that is closed or has to be closed.
 #[derive(Debug)]
-pub(in crate::api) enum Fault {
+pub(crate) enum Fault {
     Refused(Refusal),
     Closed,
 }
 
+pub(crate) type HandlerResult<T = ()> = Result<T, Fault>;
+
 impl Fault {
     /// Converts a failure to read the response of a write that was already applied. The code becomes `Unknown`, because
     /// the usual codes would make clients repeat the write.
-    pub(in crate::api) fn after_write(self) -> Fault {
+    pub(crate) fn after_write(self) -> Fault {
         let Fault::Refused(Refusal { message, .. }) = self else { return self };
         Refusal::unknown(format!("the write was applied, but its response could not be read: {message}"))
             .into()
     }
 
     /// Changes the refusal, if there is one.
-    pub(in crate::api) fn map(self, change: impl FnOnce(Refusal) -> Refusal) -> Fault {
+    pub(crate) fn map(self, change: impl FnOnce(Refusal) -> Refusal) -> Fault {
         match self {
             Fault::Refused(refusal) => Fault::Refused(change(refusal)),
             Fault::Closed => Fault::Closed,

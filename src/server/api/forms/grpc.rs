@@ -14,7 +14,7 @@ use flate2::bufread::MultiGzDecoder;
 use solder_base::budget::Share;
 use solder_client::rpc::{Message, proto::Writer};
 
-use super::errors::{Code, Fault, Refusal, status};
+use super::errors::{Code, Fault, HandlerResult, Refusal, status};
 use crate::http::{Closed, Pace, Stream};
 
 /// The size of the prefix before each message: a compression flag and the length.
@@ -26,8 +26,8 @@ const GZIP_RATIO_MAX: usize = 1032;
 const TYPE: (&str, &str) = ("content-type", "application/grpc");
 
 /// One gRPC call: reads request messages, and writes response messages and the status.
-pub(in crate::api) struct Grpc<'s> {
-    pub(in crate::api) stream: &'s mut Stream,
+pub(crate) struct Grpc<'s> {
+    pub(crate) stream: &'s mut Stream,
     /// The largest message that is accepted.
     bytes_max: usize,
     /// The header `grpc-encoding`, unless it is `identity`.
@@ -42,24 +42,24 @@ pub(in crate::api) struct Grpc<'s> {
 }
 
 impl<'s> Grpc<'s> {
-    pub(in crate::api) fn new(stream: &'s mut Stream, bytes_max: usize) -> Grpc<'s> {
+    pub(crate) fn new(stream: &'s mut Stream, bytes_max: usize) -> Grpc<'s> {
         let (ahead, prefix, length, message, pace) = Default::default();
         let encoding = stream.requester().header("grpc-encoding").filter(|name| *name != b"identity");
         let encoding = encoding.map(|name| String::from_utf8_lossy(&name[..name.len().min(40)]).into());
         Grpc { stream, bytes_max, encoding, ahead, prefix, length, message, pace }
     }
 
-    pub(in crate::api) fn keep(&self, share: Option<Share>) {
+    pub(crate) fn keep(&self, share: Option<Share>) {
         self.stream.keep(share.map(Rc::new));
     }
 
     /// See [`Stream::check_limits`].
-    pub(in crate::api) fn check_limits(&self, is_long: bool) -> Result<(), Refusal> {
+    pub(crate) fn check_limits(&self, is_long: bool) -> Result<(), Refusal> {
         self.stream.check_limits(is_long).map_err(|reason| Refusal::told(Code::ResourceExhausted, reason))
     }
 
     /// Receives the next message. Returns `None` if the client sends no more. Cancel-safe.
-    pub(in crate::api) async fn receive(&mut self) -> Result<Option<Vec<u8>>, Fault> {
+    pub(crate) async fn receive(&mut self) -> HandlerResult<Option<Vec<u8>>> {
         loop {
             if self.length.is_none() && move_bytes(&mut self.ahead, &mut self.prefix, PREFIX_BYTES) {
                 // Boxed, because most streams only wait for a message to begin.
@@ -95,7 +95,7 @@ impl<'s> Grpc<'s> {
     }
 
     /// Parses the prefix, waits until there is memory for the message, and returns its length.
-    async fn announced(&mut self) -> Result<usize, Fault> {
+    async fn announced(&mut self) -> HandlerResult<usize> {
         let length = self.prefix[1..].iter().fold(0, |length, &byte| length << 8 | usize::from(byte));
         let memory = match (self.prefix[0], self.encoding.as_deref()) {
             _ if length > self.bytes_max => Err(Refusal::too_large(length, self.bytes_max)),
@@ -130,7 +130,7 @@ impl<'s> Grpc<'s> {
     }
 
     /// Encodes a message with its prefix.
-    pub(in crate::api) fn message(message: &impl Message) -> Vec<u8> {
+    pub(crate) fn message(message: &impl Message) -> Vec<u8> {
         let mut writer = Writer::after(Grpc::begin(0));
         message.put_fields(&mut writer);
         let length = writer.out.len() - PREFIX_BYTES;
@@ -139,17 +139,17 @@ impl<'s> Grpc<'s> {
     }
 
     /// Writes the message length into the prefix at the start of `begun`.
-    pub(in crate::api) fn announce(begun: &mut [u8], bytes: usize) {
+    pub(crate) fn announce(begun: &mut [u8], bytes: usize) {
         begun[..PREFIX_BYTES].copy_from_slice(&prefix(bytes));
     }
 
     /// Returns the prefix for a message of this many bytes.
-    pub(in crate::api) fn begin(bytes: usize) -> Vec<u8> {
+    pub(crate) fn begin(bytes: usize) -> Vec<u8> {
         prefix(bytes).to_vec()
     }
 
     /// Sends a part of a message. See [`Stream::send`].
-    pub(in crate::api) async fn part(&mut self, bytes: impl Into<Cow<'_, [u8]>>) -> Result<(), Closed> {
+    pub(crate) async fn part(&mut self, bytes: impl Into<Cow<'_, [u8]>>) -> Result<(), Closed> {
         if !self.stream.is_started() {
             self.stream.start(status::OK, &[TYPE])?;
         }
@@ -157,7 +157,7 @@ impl<'s> Grpc<'s> {
     }
 
     /// Ends the call.
-    pub(in crate::api) fn end(&mut self, result: Result<(), &Refusal>) -> Result<(), Closed> {
+    pub(crate) fn end(&mut self, result: Result<(), &Refusal>) -> Result<(), Closed> {
         let code = result.map_or_else(|refusal| refusal.code, |()| Code::Ok) as u32;
         let code = code.to_string();
         let mut trailers = vec![("grpc-status", &*code)];

@@ -10,14 +10,14 @@ use super::grpc::Grpc;
 use super::{
     answer::{JSON, bounded, reply_refusal},
     ending::Ending,
-    errors::{Fault, Refusal},
+    errors::{Fault, HandlerResult, Refusal},
 };
 use crate::http::{Closed, Exchange, Head, Room, WebSocket};
 
 /// The request and response streams of one streaming call, on any transport.
-pub(in crate::api) struct Lines<'w, 'x> {
+pub(crate) struct Lines<'w, 'x> {
     /// When the client's headers require the stream to end.
-    pub(in crate::api) ending: Ending,
+    pub(crate) ending: Ending,
     wire: Wire<'w, 'x>,
     /// The bytes of the received requests, and how many of them have been decoded.
     arrived: Vec<u8>,
@@ -27,14 +27,14 @@ pub(in crate::api) struct Lines<'w, 'x> {
 const NOT_JSON: &str = "a client of gRPC gets no JSON";
 
 /// Stops nginx from buffering the messages.
-pub(in crate::api) const UNBUFFERED: (&str, &str) = ("X-Accel-Buffering", "no");
+pub(crate) const UNBUFFERED: (&str, &str) = ("X-Accel-Buffering", "no");
 
 const STREAM: Head<'static> =
     Head { headers: &[("Grpc-Metadata-Content-Type", "application/grpc"), UNBUFFERED], ..JSON };
 
 /// The position of a part within its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::api) enum Place {
+pub(crate) enum Place {
     First,
     Middle,
     Last,
@@ -54,7 +54,7 @@ impl Place {
 
 /// Writes a message part that is too large to hold in memory. Over HTTP the part is a single chunk, as clients of
 /// etcd's gateway expect.
-pub(in crate::api) struct Long<'l, 'w, 'x> {
+pub(crate) struct Long<'l, 'w, 'x> {
     lines: &'l mut Lines<'w, 'x>,
     place: Place,
     /// Whether any bytes have been sent.
@@ -74,24 +74,24 @@ enum Wire<'w, 'x> {
 }
 
 impl<'w, 'x> Lines<'w, 'x> {
-    /// `arrived`: the body.
-    pub(in crate::api) fn http(exchange: &'w mut Exchange<'x>, arrived: Vec<u8>) -> Lines<'w, 'x> {
+    /// `arrived` is the request body.
+    pub(crate) fn http(exchange: &'w mut Exchange<'x>, arrived: Vec<u8>) -> Lines<'w, 'x> {
         Lines { ending: Ending::default(), wire: Wire::Http(exchange), arrived, taken: 0 }
     }
 
-    /// `arrived`: the first message.
-    pub(in crate::api) fn socket(socket: WebSocket<'w>, arrived: Vec<u8>) -> Lines<'w, 'x> {
+    /// `arrived` is the first message.
+    pub(crate) fn socket(socket: WebSocket<'w>, arrived: Vec<u8>) -> Lines<'w, 'x> {
         Lines { ending: Ending::default(), wire: Wire::Socket(socket), arrived, taken: 0 }
     }
 
     #[cfg(feature = "grpc")]
-    pub(in crate::api) fn grpc(grpc: &'w mut Grpc<'x>) -> Lines<'w, 'x> {
+    pub(crate) fn grpc(grpc: &'w mut Grpc<'x>) -> Lines<'w, 'x> {
         Lines { ending: Ending::default(), wire: Wire::Grpc(grpc, None), arrived: Vec::new(), taken: 0 }
     }
 
     /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write protobuf.
     #[cfg(feature = "grpc")]
-    pub(in crate::api) fn as_grpc(&mut self) -> Option<&mut Grpc<'x>> {
+    pub(crate) fn as_grpc(&mut self) -> Option<&mut Grpc<'x>> {
         match &mut self.wire {
             Wire::Grpc(grpc, _) => Some(grpc),
             Wire::Http(_) | Wire::Socket(_) => None,
@@ -99,7 +99,7 @@ impl<'w, 'x> Lines<'w, 'x> {
     }
 
     /// Decodes the next received request. Anything after an invalid request is discarded.
-    pub(in crate::api) fn request<M: Message + Value>(&mut self) -> Option<Result<M, Refusal>> {
+    pub(crate) fn request<M: Message + Value>(&mut self) -> Option<Result<M, Refusal>> {
         #[cfg(feature = "grpc")]
         if let Wire::Grpc(grpc, arrived) = &mut self.wire {
             let message = arrived.take()?;
@@ -121,7 +121,7 @@ impl<'w, 'x> Lines<'w, 'x> {
         (self.arrived, self.taken) = (Vec::new(), 0);
     }
 
-    pub(in crate::api) fn has_request(&self) -> bool {
+    pub(crate) fn has_request(&self) -> bool {
         match &self.wire {
             Wire::Http(_) | Wire::Socket(_) => !self.arrived.is_empty(),
             #[cfg(feature = "grpc")]
@@ -130,7 +130,7 @@ impl<'w, 'x> Lines<'w, 'x> {
     }
 
     /// Returns the single request of a server-streaming call. Anything after it is ignored.
-    pub(in crate::api) async fn only_request<M: Message + Value>(&mut self) -> Result<M, Fault> {
+    pub(crate) async fn only_request<M: Message + Value>(&mut self) -> HandlerResult<M> {
         #[cfg(feature = "grpc")]
         if matches!(self.wire, Wire::Grpc(..)) {
             self.receive_more().await?;
@@ -140,7 +140,7 @@ impl<'w, 'x> Lines<'w, 'x> {
         Ok(request)
     }
 
-    pub(in crate::api) async fn respond<M: Message + Value>(&mut self, response: M) -> Result<(), Closed> {
+    pub(crate) async fn respond<M: Message + Value>(&mut self, response: M) -> Result<(), Closed> {
         #[cfg(feature = "grpc")]
         if let Wire::Grpc(grpc, _) = &mut self.wire {
             return grpc.part(Grpc::message(&response)).await;
@@ -150,7 +150,7 @@ impl<'w, 'x> Lines<'w, 'x> {
 
     /// Sends a part of a message. The part must end on a character boundary, and no other message may come between
     /// the parts.
-    pub(in crate::api) async fn part(&mut self, mut bytes: Vec<u8>, place: Place) -> Result<(), Closed> {
+    pub(crate) async fn part(&mut self, mut bytes: Vec<u8>, place: Place) -> Result<(), Closed> {
         match &mut self.wire {
             Wire::Http(exchange) => {
                 exchange.ensure_started(STREAM).await?;
@@ -166,11 +166,7 @@ impl<'w, 'x> Lines<'w, 'x> {
     }
 
     /// Begins a part of this many bytes.
-    pub(in crate::api) async fn long(
-        &mut self,
-        bytes: usize,
-        place: Place,
-    ) -> Result<Long<'_, 'w, 'x>, Closed> {
+    pub(crate) async fn long(&mut self, bytes: usize, place: Place) -> Result<Long<'_, 'w, 'x>, Closed> {
         if let Wire::Http(exchange) = &mut self.wire {
             exchange.ensure_started(STREAM).await?;
             exchange.begin_chunk(bytes + usize::from(place.is_last())).await?;
@@ -179,7 +175,7 @@ impl<'w, 'x> Lines<'w, 'x> {
     }
 
     /// Returns the back-pressure handle. Wait on it before building a large message.
-    pub(in crate::api) fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> Room {
         match &self.wire {
             Wire::Http(exchange) => exchange.room(),
             Wire::Socket(socket) => socket.room(),
@@ -190,7 +186,7 @@ impl<'w, 'x> Lines<'w, 'x> {
 
     /// Waits for more requests, and returns false when the stream is over. Over HTTP the whole request precedes the
     /// response, so this returns only when the client disconnects or the server stops. Cancel-safe.
-    pub(in crate::api) async fn receive(&mut self) -> Result<bool, Closed> {
+    pub(crate) async fn receive(&mut self) -> Result<bool, Closed> {
         match &mut self.wire {
             Wire::Http(exchange) => {
                 exchange.closed().await;
@@ -212,7 +208,7 @@ impl<'w, 'x> Lines<'w, 'x> {
     }
 
     /// Like `receive`, but returns false as soon as the client has finished sending, even if it is still connected.
-    pub(in crate::api) async fn receive_more(&mut self) -> Result<bool, Closed> {
+    pub(crate) async fn receive_more(&mut self) -> Result<bool, Closed> {
         let arrived = match &mut self.wire {
             Wire::Http(_) => None,
             Wire::Socket(socket) => socket.receive().await?,
@@ -232,7 +228,7 @@ impl<'w, 'x> Lines<'w, 'x> {
     }
 
     /// Ends the stream normally.
-    pub(in crate::api) async fn end(&mut self) -> Result<(), Closed> {
+    pub(crate) async fn end(&mut self) -> Result<(), Closed> {
         match &mut self.wire {
             Wire::Http(exchange) => {
                 exchange.ensure_started(STREAM).await?;
@@ -248,7 +244,7 @@ impl<'w, 'x> Lines<'w, 'x> {
     }
 
     /// Ends the stream with an error. It is the whole response if nothing was sent yet, or else the last message.
-    pub(in crate::api) async fn fail(&mut self, refusal: &Refusal) -> Result<(), Closed> {
+    pub(crate) async fn fail(&mut self, refusal: &Refusal) -> Result<(), Closed> {
         // Boxed, so that a running stream does not reserve memory for this future.
         let failing = async {
             match &mut self.wire {
@@ -271,12 +267,12 @@ impl<'w, 'x> Lines<'w, 'x> {
 
 impl Long<'_, '_, '_> {
     /// `bytes` must end on a character boundary.
-    pub(in crate::api) async fn write(&mut self, bytes: &[u8]) -> Result<(), Closed> {
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), Closed> {
         self.out.extend_from_slice(bytes);
         if self.out.len() < PIECE_BYTES { Ok(()) } else { self.send(false).await }
     }
 
-    pub(in crate::api) async fn end(mut self) -> Result<(), Closed> {
+    pub(crate) async fn end(mut self) -> Result<(), Closed> {
         self.send(true).await
     }
 

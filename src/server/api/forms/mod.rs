@@ -6,14 +6,14 @@ mod errors;
 #[cfg(feature = "grpc")]
 mod grpc;
 mod lines;
-pub(in crate::api) mod query;
-pub(in crate::api) mod text;
+pub(crate) mod query;
+pub(crate) mod text;
 
 #[cfg(feature = "grpc")]
-pub(in crate::api) use self::grpc::Grpc;
-pub(in crate::api) use self::{
+pub(crate) use self::grpc::Grpc;
+pub(crate) use self::{
     answer::{Answer, End, refuse, reply_refusal},
     ending::Ending,
-    errors::{Code, Fault, Refusal, status},
+    errors::{Code, Fault, HandlerResult, Refusal, status},
     lines::{Lines, Place, UNBUFFERED},
 };

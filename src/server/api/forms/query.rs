@@ -6,20 +6,20 @@ use super::errors::Refusal;
 use crate::http::decode_query;
 
 #[derive(Debug, Default)]
-pub(in crate::api) struct Query(Vec<(String, String)>);
+pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
-    pub(in crate::api) fn first(&self, name: &str) -> Option<&str> {
+    pub(crate) fn first(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| &**value)
     }
 
-    pub(in crate::api) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| &**value)
     }
 
     /// Reads a boolean parameter. It is true if present, unless its value is one such as `false` or `no`.
     /// Fails if the value is not a boolean.
-    pub(in crate::api) fn switch(&self, name: &str) -> Result<bool, Refusal> {
+    pub(crate) fn switch(&self, name: &str) -> Result<bool, Refusal> {
         match self.first(name) {
             None => Ok(false),
             Some("") => Ok(true),
@@ -29,13 +29,13 @@ impl Query {
 }
 
 /// Parses a query. If any parameter cannot be decoded, the whole query is ignored.
-pub(in crate::api) fn lenient(query: Option<&str>) -> Query {
+pub(crate) fn lenient(query: Option<&str>) -> Query {
     Query(query.and_then(|query| decode_query(query).ok()).unwrap_or_default())
 }
 
 /// Parses a query, and rejects parameters that cannot be decoded or are not in `known`. If the typo `?tll=10s` were
 /// ignored, the value would never expire.
-pub(in crate::api) fn strict(query: Option<&str>, known: &[&str]) -> Result<Query, Refusal> {
+pub(crate) fn strict(query: Option<&str>, known: &[&str]) -> Result<Query, Refusal> {
     let pairs = decode_query(query.unwrap_or_default()).map_err(|_| Refusal::ESCAPE)?;
     match pairs.iter().find(|(key, _)| !known.contains(&&**key)) {
         Some((key, _)) => Err(Refusal::parameter(key, known)),

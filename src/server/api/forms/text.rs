@@ -5,33 +5,33 @@ use std::fmt::Display;
 use crate::{
     api::{
         Api,
-        forms::{Fault, reply_refusal, status},
+        forms::{Fault, HandlerResult, reply_refusal, status},
     },
     http::{Closed, Exchange, Head},
 };
 
-pub(in crate::api) const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
-pub(in crate::api) const NO_STORE: (&str, &str) = ("Cache-Control", "no-store");
+pub(crate) const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
+pub(crate) const NO_STORE: (&str, &str) = ("Cache-Control", "no-store");
 
 /// The head of a successful JSON response outside of etcd's calls.
-pub(in crate::api) const fn json_head<'a>(headers: &'a [(&'a str, &'a str)]) -> Head<'a> {
+pub(crate) const fn json_head<'a>(headers: &'a [(&'a str, &'a str)]) -> Head<'a> {
     Head { status: status::OK, content_type: "application/json", headers }
 }
 
 /// Sends JSON that must not be cached.
-pub(in crate::api) async fn send_json(exchange: &mut Exchange<'_>, json: impl Display) -> Result<(), Fault> {
+pub(crate) async fn send_json(exchange: &mut Exchange<'_>, json: impl Display) -> HandlerResult {
     Ok(exchange.reply(json_head(&[NO_STORE, NO_SNIFF]), json.to_string().as_bytes()).await?)
 }
 
 /// The head of a plain-text response.
-pub(in crate::api) fn text_head(status: u16) -> Head<'static> {
+pub(crate) fn text_head(status: u16) -> Head<'static> {
     Head { status, content_type: "text/plain; charset=utf-8", headers: &[NO_SNIFF] }
 }
 
 /// Sends the error in `result`, if any, as one line of text.
-pub(in crate::api) async fn conclude(
+pub(crate) async fn conclude(
     api: &Api,
-    result: Result<(), Fault>,
+    result: HandlerResult,
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
     match result {
@@ -45,19 +45,16 @@ pub(in crate::api) async fn conclude(
     }
 }
 
-pub(in crate::api) async fn not_found(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+pub(crate) async fn not_found(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     exchange.reply(text_head(status::NOT_FOUND), b"404 page not found\n").await
 }
 
-pub(in crate::api) async fn method_not_allowed(
-    exchange: &mut Exchange<'_>,
-    allow: &str,
-) -> Result<(), Closed> {
+pub(crate) async fn method_not_allowed(exchange: &mut Exchange<'_>, allow: &str) -> Result<(), Closed> {
     let head = Head { headers: &[("Allow", allow), NO_SNIFF], ..text_head(status::METHOD_NOT_ALLOWED) };
     exchange.reply(head, b"Method Not Allowed\n").await
 }
 
-pub(in crate::api) async fn moved(exchange: &mut Exchange<'_>, mut to: String) -> Result<(), Closed> {
+pub(crate) async fn moved(exchange: &mut Exchange<'_>, mut to: String) -> Result<(), Closed> {
     if let Some(query) = exchange.query() {
         to.push('?');
         to.push_str(query);

@@ -19,7 +19,7 @@ use crate::{
     http::{Closed, Exchange, Head},
 };
 
-pub(in crate::api) async fn handle(api: &Api, page: Page, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+pub(crate) async fn handle(api: &Api, page: Page, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     if exchange.method() != "GET" {
         return text::method_not_allowed(exchange, "GET").await;
     }
@@ -52,7 +52,7 @@ async fn health(api: &Api, query: &Query, exchange: &mut Exchange<'_>) -> Result
     exchange.reply(head, br#"{"health":"true","reason":""}"#).await
 }
 
-pub(in crate::api) async fn unhealthy(exchange: &mut Exchange<'_>, reason: &str) -> Result<(), Closed> {
+pub(crate) async fn unhealthy(exchange: &mut Exchange<'_>, reason: &str) -> Result<(), Closed> {
     let mut body = br#"{"health":"false","reason":"#.to_vec();
     rpc::text(&mut body, reason);
     body.extend_from_slice(b"}\n");

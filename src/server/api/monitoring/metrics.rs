@@ -8,13 +8,13 @@ use std::{
 };
 
 use solder_base::types::{Histogram, KeyRange, NodeId};
-use solder_control::device::{Level, Report, UNKNOWN};
 use solder_node::member::{Figures, PeerFigures, Status};
 
 use crate::{
     api::{
         Api, SERVER_VERSION,
         calls::Counters,
+        devices,
         forms::status,
         monitoring::{Wear, process::Process},
         rights::Caller,
@@ -25,11 +25,7 @@ use crate::{
 /// The value of etcd's `cluster_version` label, which omits the patch version.
 const CLUSTER_MINOR: &str = "3.5";
 
-pub(in crate::api) async fn handle(
-    api: &Api,
-    caller: &Caller,
-    exchange: &mut Exchange<'_>,
-) -> Result<(), Closed> {
+pub(crate) async fn handle(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     let mut page = Page(String::with_capacity(8 << 10));
     page.member(&api.member.figures());
     page.peers(api.member.id(), &api.member.peer_figures());
@@ -46,21 +42,7 @@ pub(in crate::api) async fn handle(
     }
     page.calls(&api.counters);
     page.traffic(exchange.traffic());
-    #[cfg(feature = "gpio")]
-    if let Some(devices) = api.devices.as_ref().and_then(|view| view.own()) {
-        page.devices(devices.reported());
-        let (board, mut readable) = (api.member.name(), Vec::new());
-        for (name, report) in devices.reports().await {
-            let need =
-                solder_node::auth::Need::Read(KeyRange::single(format!("devices/{board}/{name}").as_bytes()));
-            if !report.device.line.is_empty()
-                && api.authorize(caller, crate::api::rights::Needs::of(need)).await.is_ok()
-            {
-                readable.push((name, report));
-            }
-        }
-        page.device_states(&board, &readable);
-    }
+    devices::write_metrics(api, caller, &mut page).await;
     page.process(&Process::look());
     if let Some(wear) = api.wear.wear() {
         page.wear(&wear);
@@ -70,7 +52,8 @@ pub(in crate::api) async fn handle(
     exchange.reply(Head { status: status::OK, content_type, headers: &[] }, page.0.as_bytes()).await
 }
 
-struct Page(String);
+/// A response body in the Prometheus text format.
+pub(crate) struct Page(String);
 
 /// Writing to a `String` cannot fail.
 const WRITTEN: &str = "a string takes what memory takes";
@@ -81,6 +64,7 @@ macro_rules! metrics {
         $($page.$kind($name, $help, $value);)*
     };
 }
+pub(crate) use metrics;
 
 impl Page {
     fn one(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
@@ -92,33 +76,11 @@ impl Page {
         writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}").expect(WRITTEN);
     }
 
-    fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
+    pub(crate) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.one(name, "gauge", help, value);
     }
 
-    #[cfg(feature = "gpio")]
-    fn devices(&mut self, reported: solder_edge::devices::Reported) {
-        metrics! { self,
-            counter "solder_device_reports_bytes_total" = reported.bytes, "What the devices of this member have written into the log since its start.";
-            gauge "solder_device_reports_limit_bytes_per_day" = reported.bytes_a_day, "What they may write in a day: --device-report-bytes.";
-        }
-    }
-
-    fn device_states(&mut self, board: &str, reports: &[(String, Report)]) {
-        let of = |value: fn(&Report) -> Option<f64>| {
-            reports.iter().filter_map(move |(name, report)| {
-                let [board, name, unit] = [board, name, &report.device.unit].map(escape);
-                Some((format!("board=\"{board}\",device=\"{name}\",unit=\"{unit}\""), value(report)?))
-            })
-        };
-        metrics! { self,
-            gauges "solder_device_up" = of(|report| Some((report.state != UNKNOWN).into())), "Whether the state of a device is known.";
-            gauges "solder_device_state" = of(|report| Level::parse(&report.state).map(Level::fraction)), "The level of an input or output, from 0 (off) to 1 (on).";
-            gauges "solder_device_value" = of(|report| report.state.parse().ok()), "The value of a sensor or counter.";
-        }
-    }
-
-    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
+    pub(crate) fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.one(name, "counter", help, value);
     }
 
@@ -155,7 +117,12 @@ impl Page {
         }
     }
 
-    fn gauges(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (String, impl Display)>) {
+    pub(crate) fn gauges(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (String, impl Display)>,
+    ) {
         self.about(name, "gauge", help);
         self.samples(name, values);
     }
@@ -305,11 +272,11 @@ impl Page {
             self.counter("process_cpu_seconds_total", help, seconds);
         }
         metrics! { self,
-            known "process_start_time_seconds" = process.start_time_seconds, "Start time of the process since unix epoch in seconds.";
-            known "process_resident_memory_bytes" = process.resident_bytes, "Resident memory size in bytes.";
-            known "process_virtual_memory_bytes" = process.virtual_bytes, "Virtual memory size in bytes.";
-            known "process_open_fds" = process.open_fds, "Number of open file descriptors.";
-            known "process_max_fds" = process.max_fds, "Maximum number of open file descriptors.";
+            optional_gauge "process_start_time_seconds" = process.start_time_seconds, "Start time of the process since unix epoch in seconds.";
+            optional_gauge "process_resident_memory_bytes" = process.resident_bytes, "Resident memory size in bytes.";
+            optional_gauge "process_virtual_memory_bytes" = process.virtual_bytes, "Virtual memory size in bytes.";
+            optional_gauge "process_open_fds" = process.open_fds, "Number of open file descriptors.";
+            optional_gauge "process_max_fds" = process.max_fds, "Maximum number of open file descriptors.";
         }
     }
 
@@ -317,13 +284,13 @@ impl Page {
     fn wear(&mut self, wear: &Wear) {
         metrics! { self,
             counter "solder_disk_written_bytes_total" = wear.bytes, "What this member has written to its disk for log and database since its start.";
-            known "solder_disk_written_bytes_per_day" = wear.bytes_a_day(), "The same in a day: the mean of the last week, or since the start.";
-            known "solder_card_endurance_bytes" = wear.card_endurance_bytes, "What can be written to a new card: --card-endurance.";
-            known "solder_card_lifetime_seconds" = wear.card_days().map(|days| days.saturating_mul(86_400)), "How long a new card lasts at this rate.";
+            optional_gauge "solder_disk_written_bytes_per_day" = wear.bytes_a_day(), "The same in a day: the mean of the last week, or since the start.";
+            optional_gauge "solder_card_endurance_bytes" = wear.card_endurance_bytes, "What can be written to a new card: --card-endurance.";
+            optional_gauge "solder_card_lifetime_seconds" = wear.card_days().map(|days| days.saturating_mul(86_400)), "How long a new card lasts at this rate.";
         }
     }
 
-    fn known(&mut self, name: &str, help: &str, value: Option<impl Display>) {
+    fn optional_gauge(&mut self, name: &str, help: &str, value: Option<impl Display>) {
         if let Some(value) = value {
             self.gauge(name, help, value);
         }
@@ -338,7 +305,7 @@ impl Page {
     }
 }
 
-fn escape(label: &str) -> String {
+pub(crate) fn escape(label: &str) -> String {
     label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 

@@ -4,21 +4,21 @@ use std::fs;
 
 /// The process metrics. A field is `None` if it could not be read.
 #[derive(Debug, Default)]
-pub(in crate::api) struct Process {
-    pub(in crate::api) cpu_seconds: Option<f64>,
-    pub(in crate::api) start_time_seconds: Option<f64>,
-    pub(in crate::api) resident_bytes: Option<u64>,
-    pub(in crate::api) virtual_bytes: Option<u64>,
-    pub(in crate::api) open_fds: Option<u64>,
-    pub(in crate::api) max_fds: Option<u64>,
+pub(crate) struct Process {
+    pub(crate) cpu_seconds: Option<f64>,
+    pub(crate) start_time_seconds: Option<f64>,
+    pub(crate) resident_bytes: Option<u64>,
+    pub(crate) virtual_bytes: Option<u64>,
+    pub(crate) open_fds: Option<u64>,
+    pub(crate) max_fds: Option<u64>,
 }
 
 impl Process {
     /// Reads the metrics from `/proc`, which is in memory and does not block.
-    pub(in crate::api) fn look() -> Process {
+    pub(crate) fn look() -> Process {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let seconds = |ticks: u64| ticks as f64 / rustix::param::clock_ticks_per_second() as f64;
-        let ticks = ticks(&read("/proc/self/stat"));
+        let ticks = parse_ticks(&read("/proc/self/stat"));
         let booted_at = boot_time_seconds(&read("/proc/stat"));
         let memory = memory_bytes(&read("/proc/self/statm"), rustix::param::page_size() as u64);
         Process {
@@ -34,7 +34,7 @@ impl Process {
 }
 
 /// Parses the CPU time and the start time, in clock ticks, from proc_pid_stat(5).
-fn ticks(stat: &str) -> Option<(u64, u64)> {
+fn parse_ticks(stat: &str) -> Option<(u64, u64)> {
     // Field 2 is a name in parentheses that may contain anything. Skip it, so field 3 has index 0.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
     let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
@@ -59,8 +59,8 @@ mod tests {
     #[test]
     fn the_table_of_the_kernel() {
         let text = "7 (so) ld er) S 1 7 7 0 -1 4194560 1 0 0 0 30 12 0 0 20 0 4 0 5000 2228224 300 18446744073709551615 1";
-        assert_eq!(ticks(text), Some((42, 5000)));
-        assert_eq!(ticks("7 (x) S 1"), None);
+        assert_eq!(parse_ticks(text), Some((42, 5000)));
+        assert_eq!(parse_ticks("7 (x) S 1"), None);
         assert_eq!(memory_bytes("544 300 200 1 0 90 0\n", 4096), Some((544 * 4096, 300 * 4096)));
         assert_eq!(memory_bytes("544", 4096), None);
         assert_eq!(boot_time_seconds("cpu 1\nbtime 1700000000\nx 1\n"), Some(1_700_000_000));

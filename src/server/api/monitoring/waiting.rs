@@ -17,7 +17,7 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// `names`: the board's names, or URLs with names.
+    /// `names` holds the board's names, or URLs with names.
     pub fn new(names: Vec<String>) -> Waiting {
         Waiting { names, why: RefCell::default() }
     }

@@ -1,8 +1,8 @@
 //! Measures how much this server writes to the SD card or disk, and estimates how long a new card lasts at that rate.
 //!
 //! ```text
-//!   /proc/self/task/*/io --> Count --> Meter: one a day --> Wear --> `solder endpoint status`, /metrics, web UI
-//!                                                            \-----> a warning while a card wears out early
+//!   /proc/self/task/*/io --> WriteSample --> WearMeter --> Wear --> `solder endpoint status`, /metrics, web UI
+//!                                                           \-----> a warning while a card wears out early
 //! ```
 //!
 //! The count is the bytes that the WAL and database threads pass to the kernel (`wchar`). They write and sync whole
@@ -77,19 +77,19 @@ const WRITERS: [&str; 3] = ["wal", "store", "flush"];
 fn count() -> Option<Count> {
     let tasks = fs::read_dir("/proc/self/task").ok()?;
     let tasks: Vec<PathBuf> = tasks.filter_map(|task| Some(task.ok()?.path())).collect();
-    let written = WRITERS.map(|name| written(&tasks, name));
+    let written = WRITERS.map(|name| thread_written_bytes(&tasks, name));
     Some(Count { at: Instant::now(), bytes: written.into_iter().sum::<Option<u64>>()? })
 }
 
 /// Returns the bytes written by the first thread with this name. LMDB starts short-lived threads with the same name.
-fn written(tasks: &[PathBuf], name: &str) -> Option<u64> {
+fn thread_written_bytes(tasks: &[PathBuf], name: &str) -> Option<u64> {
     let is_it =
         |task: &&PathBuf| fs::read_to_string(task.join("comm")).is_ok_and(|found| found.trim_end() == name);
     let figures = fs::read_to_string(tasks.iter().find(is_it)?.join("io")).ok()?;
     figures.lines().find_map(|line| line.strip_prefix("wchar: "))?.trim().parse().ok()
 }
 
-pub(in crate::api) struct Meter {
+pub(crate) struct Meter {
     options: Options,
     /// Earlier samples to compare with: one from startup, then one per day.
     counts: RefCell<VecDeque<Count>>,
@@ -97,13 +97,13 @@ pub(in crate::api) struct Meter {
 }
 
 impl Meter {
-    pub(in crate::api) fn new(options: Options) -> Meter {
+    pub(crate) fn new(options: Options) -> Meter {
         let counts = RefCell::new((options.count)().into_iter().collect());
         Meter { options, counts, warns: Cell::new(false) }
     }
 
     /// Returns the current measurement, or `None` if writes cannot be measured on this system.
-    pub(in crate::api) fn wear(&self) -> Option<Wear> {
+    pub(crate) fn wear(&self) -> Option<Wear> {
         let now = (self.options.count)()?;
         let mut counts = self.counts.borrow_mut();
         if counts.back().is_none_or(|last| now.at.saturating_duration_since(last.at) >= DAY) {
@@ -138,32 +138,32 @@ impl Meter {
 
 /// A measurement of the bytes written so far.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::api) struct Wear {
+pub(crate) struct Wear {
     /// Since the start of the server.
-    pub(in crate::api) bytes: u64,
+    pub(crate) bytes: u64,
     /// The bytes written during `measured`.
     measured_bytes: u64,
     measured: Duration,
-    pub(in crate::api) card_endurance_bytes: Option<u64>,
+    pub(crate) card_endurance_bytes: Option<u64>,
 }
 
 impl Wear {
     /// Returns `None` if the server has not run long enough to measure a rate.
-    pub(in crate::api) fn bytes_a_day(&self) -> Option<u64> {
+    pub(crate) fn bytes_a_day(&self) -> Option<u64> {
         let a_day = || u128::from(self.measured_bytes) * DAY.as_millis() / self.measured.as_millis();
         (self.measured >= RATE_AFTER).then(|| u64::try_from(a_day()).unwrap_or(u64::MAX))
     }
 
     /// Returns how many days a new card lasts, or `None` if the endurance is not configured or the server has not run
     /// long enough.
-    pub(in crate::api) fn card_days(&self) -> Option<u64> {
+    pub(crate) fn card_days(&self) -> Option<u64> {
         let endurance = self.card_endurance_bytes.filter(|_| self.measured >= FORECAST_AFTER)?;
         // A board that writes nothing also gets a number, so that alert rules need no special case.
         Some(endurance / self.bytes_a_day()?.max(1))
     }
 
     /// `210 MB a day (mean of 3 days)`
-    pub(in crate::api) fn written(&self) -> String {
+    pub(crate) fn written(&self) -> String {
         // Avoid showing seconds, so that the web UI does not get an update every second.
         let time = words::span(self.measured.as_secs());
         match self.bytes_a_day() {
@@ -176,7 +176,7 @@ impl Wear {
     }
 
     /// Describes what the rate means for the card. Returns `None` if there is no rate yet.
-    pub(in crate::api) fn card(&self) -> Option<String> {
+    pub(crate) fn card(&self) -> Option<String> {
         self.bytes_a_day()?;
         Some(match (self.card_days(), self.card_endurance_bytes) {
             (Some(days), _) => format!("a new card lasts {} at this rate", lifetime(days)),
@@ -189,7 +189,7 @@ impl Wear {
     }
 
     /// Returns the `wear` field of the status response, or `None` if there is no rate yet.
-    pub(in crate::api) fn told(&self) -> Option<rpc::Wear> {
+    pub(crate) fn told(&self) -> Option<rpc::Wear> {
         let (bytes_per_day, card) = (self.bytes_a_day()?, self.card()?);
         let text = format!("written to the card: {}; {card}", self.written());
         Some(rpc::Wear { bytes_per_day: i64::try_from(bytes_per_day).unwrap_or(i64::MAX), text })

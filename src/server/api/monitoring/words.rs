@@ -1,7 +1,7 @@
 //! Formats sizes and durations for people.
 
 /// Formats a size such as `3.4 MB`, in the decimal units that disk vendors use.
-pub(in crate::api) fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["kB", "MB", "GB", "TB", "PB"];
     if bytes < 1000 {
         return format!("{bytes} bytes");
@@ -18,7 +18,7 @@ pub(in crate::api) fn size(bytes: u64) -> String {
 }
 
 /// `5 minutes`, rounded down.
-pub(in crate::api) fn span(seconds: u64) -> String {
+pub(crate) fn span(seconds: u64) -> String {
     let (number, unit) = match seconds {
         0..60 => (seconds, "second"),
         60..3600 => (seconds / 60, "minute"),

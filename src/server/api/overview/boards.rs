@@ -1,6 +1,8 @@
 //! Builds the status of every board as JSON, with the wording of `solder member list` and `solder endpoint status`.
 //!
-//! Only a board itself knows its disk usage, version and problems. `others` fetches them from the other boards.
+//! Only a board itself knows its disk usage, version and problems. `peers` fetches them from the other boards.
+//!
+//! To add a per-board field, set it in `own_status` and copy it in `board_status`. `solder status` reads it in `Board`.
 
 use std::{
     cell::RefCell,
@@ -36,12 +38,12 @@ const DEMO: &str = "demo/cut-off";
 
 /// The status of all boards at one point in time, as JSON text.
 #[derive(Default, PartialEq, Eq)]
-pub(in crate::api) struct Seen {
+pub(crate) struct Seen {
     /// The status of each board, by member ID.
-    pub(in crate::api) boards: BTreeMap<String, String>,
-    pub(in crate::api) cluster: String,
+    pub(crate) boards: BTreeMap<String, String>,
+    pub(crate) cluster: String,
     /// The names of the boards that are offline.
-    pub(in crate::api) offline: Vec<String>,
+    pub(crate) offline: Vec<String>,
 }
 
 /// A short-lived cache of `Seen`, shared by all open web UIs. It is freed when the last of them closes.
@@ -59,7 +61,7 @@ impl Look {
 }
 
 /// Returns this board's own status.
-pub(super) async fn own(api: &Api) -> Result<Value, Error> {
+pub(super) async fn own_status(api: &Api) -> Result<Value, Error> {
     let status = api.member.status().await?;
     let (cluster, own): (Vec<_>, Vec<_>) =
         api.member.conditions().into_iter().partition(|one| one.member.is_empty());
@@ -67,7 +69,7 @@ pub(super) async fn own(api: &Api) -> Result<Value, Error> {
     Ok(json!({
         "id": api.member.id().to_string(),
         "version": env!("CARGO_PKG_VERSION"),
-        "disk": disk(api, &status),
+        "disk": describe_disk(api, &status),
         "written": wear.as_ref().map(Wear::written),
         "card": wear.as_ref().and_then(Wear::card),
         "conditions": own,
@@ -76,12 +78,12 @@ pub(super) async fn own(api: &Api) -> Result<Value, Error> {
     }))
 }
 
-/// Formats conditions as text for older versions of `solder status`, which do not support conditions.
+/// Formats conditions as text for `solder status` of version 0.2.0, which does not support conditions.
 fn notes(conditions: &[Condition]) -> Vec<String> {
     conditions.iter().map(Condition::to_string).collect()
 }
 
-fn disk(api: &Api, status: &Status) -> String {
+fn describe_disk(api: &Api, status: &Status) -> String {
     let size = words::size;
     let data = format!("{} of {} for data used", size(status.db_in_use_bytes), size(status.quota_bytes));
     match api.member.disk() {
@@ -92,20 +94,20 @@ fn disk(api: &Api, status: &Status) -> String {
     }
 }
 
-pub(in crate::api) async fn all(api: &Api) -> Result<Rc<Seen>, Error> {
+pub(crate) async fn cluster_status(api: &Api) -> Result<Rc<Seen>, Error> {
     if let Some(seen) = api.overview.look.recent() {
         return Ok(seen);
     }
-    let seen = Rc::new(look(api).await?);
+    let seen = Rc::new(collect_status(api).await?);
     api.overview.look.0.replace(Some((Instant::now(), Rc::downgrade(&seen))));
     Ok(seen)
 }
 
-async fn look(api: &Api) -> Result<Seen, Error> {
-    let me = own(api).await?;
+async fn collect_status(api: &Api) -> Result<Seen, Error> {
+    let me = own_status(api).await?;
     let leader = api.member.status().await?.leader;
-    let (roles, mut all) = zip(roles(api), api.member.cluster_conditions()).await;
-    // Several members may report the same condition. `board` adds a separate condition for each offline board.
+    let (roles, mut all) = zip(fetch_roles(api), api.member.cluster_conditions()).await;
+    // Several members may report the same condition. `board_status` adds a separate condition for each offline board.
     let mut seen = BTreeSet::new();
     all.retain(|one| {
         !one.is(conditions::BOARD_OFFLINE) && seen.insert((one.code.clone(), one.member.clone()))
@@ -124,7 +126,7 @@ async fn look(api: &Api) -> Result<Seen, Error> {
         };
         let known = if info.id == api.member.id() { Ok(me.clone()) } else { api.overview.others.of(info.id) };
         offline.extend((contact == Contact::Lost).then(|| info.name.clone()));
-        (info.id.to_string(), board(api, &info, role, leader, contact, known, &all).to_string())
+        (info.id.to_string(), board_status(api, &info, role, leader, contact, known, &all).to_string())
     });
     let boards = boards.collect();
     let demo = api.member.read_here(KeyRange::single(DEMO.as_bytes())).await?.0;
@@ -140,11 +142,11 @@ async fn look(api: &Api) -> Result<Seen, Error> {
 }
 
 /// Fetches the members' roles. Returns an empty list after an error or a timeout.
-async fn roles(api: &Api) -> Vec<MemberRole> {
+async fn fetch_roles(api: &Api) -> Vec<MemberRole> {
     within(ROLES_WITHIN, api.member.roles()).await.and_then(Result::ok).unwrap_or_default()
 }
 
-fn board(
+fn board_status(
     api: &Api,
     info: &MemberInfo,
     role: Option<&MemberRole>,
@@ -164,7 +166,7 @@ fn board(
     let unreached = if contact == Contact::Lost { api.member.how_unreached(info.id) } else { None };
     let (known, unknown) = match known {
         _ if contact == Contact::Lost => {
-            own.push(offline(&name, unreached.as_deref(), leader.is_some()));
+            own.push(offline_condition(&name, unreached.as_deref(), leader.is_some()));
             (Value::Null, None)
         }
         Ok(known) => (known, None),
@@ -177,7 +179,7 @@ fn board(
         }
         Err(unknown) => (Value::Null, Some(unknown.why)),
     };
-    // Conditions do not arrive over the peer connections from older versions, or while there is no leader.
+    // Conditions do not arrive over the peer connections from version 0.2.0 or earlier, or while there is no leader.
     if known["conditions"].is_null() || leader.is_none() && info.id != api.member.id() {
         own.extend(reported(&known));
     }
@@ -208,7 +210,7 @@ fn board(
     })
 }
 
-fn offline(name: &str, how: Option<&str>, has_leader: bool) -> Condition {
+fn offline_condition(name: &str, how: Option<&str>, has_leader: bool) -> Condition {
     let details = how.map_or("it is offline".to_owned(), |how| format!("it is offline ({how})"));
     let remove = if has_leader {
         format!(". If it is lost for good, run `solder member remove {name}`")

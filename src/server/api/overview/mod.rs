@@ -4,9 +4,9 @@
 //! ```text
 //!   /page/overview     the state of everything at one point in time
 //!   /page/board        what only this board knows: its disk usage, version and problems
-//!   /page/past         the history of a device: measurements and recent changes
-//!     boards, others     the status of all boards; `others` queries the other boards
-//!     live               devices and services
+//!   /page/past         the history of a device; see `devices::history`
+//!     boards, peers      the status of all boards; `peers` queries the other boards
+//!     services           encodes service instances
 //!     summary            the headline, and one list of all conditions
 //!     alerts             runs a program when a condition persists
 //! ```
@@ -15,8 +15,6 @@ mod alerts;
 pub(super) mod boards;
 pub(super) mod live;
 mod others;
-#[cfg(feature = "gpio")]
-mod past;
 mod summary;
 
 use std::{rc::Rc, time::Duration};
@@ -24,15 +22,15 @@ use std::{rc::Rc, time::Duration};
 use serde_json::{Value, json};
 
 use self::others::Others;
-pub(super) use self::others::ask_all;
+pub(super) use self::others::{ask_all, of_board};
 pub use self::{alerts::send_alerts, summary::summarize};
 use super::{
-    Api,
+    Api, devices,
     forms::{
-        Code, Fault, Refusal,
+        Code, HandlerResult, Refusal,
         text::{self, send_json},
     },
-    rights::{Caller, Needs},
+    rights::Caller,
 };
 use crate::http::Exchange;
 use solder_base::{
@@ -64,18 +62,17 @@ pub(super) fn check_origin(exchange: &Exchange<'_>) -> Result<(), Refusal> {
     Err(Refusal::told(Code::PermissionDenied, "only this board's own page can use this address"))
 }
 
-/// `path`: what follows `/page`.
+/// Handles a GET request. `path` is what follows `/page`.
 pub(super) async fn read(
     api: &Api,
     caller: &Caller,
     path: &str,
     exchange: &mut Exchange<'_>,
-) -> Result<(), Fault> {
+) -> HandlerResult {
     match path {
         "/overview" => Box::pin(answer(api, caller, exchange)).await,
-        "/board" => send_json(exchange, boards::own(api).await?).await,
-        #[cfg(feature = "gpio")]
-        "/past" => past::answer(api, caller, exchange).await,
+        "/board" => send_json(exchange, boards::own_status(api).await?).await,
+        "/past" => devices::handle_history(api, caller, exchange).await,
         _ => Ok(text::not_found(exchange).await?),
     }
 }
@@ -94,23 +91,23 @@ pub(super) fn readable(caller: &Caller, prefix: &[u8]) -> Option<Bytes> {
 /// How long the overview waits for the other boards.
 const OTHERS_WITHIN: Duration = Duration::from_secs(4);
 
-async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
-    api.authorize(caller, Needs::of(Need::Known)).await?;
+async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    api.require(caller, Need::Known).await?;
     send_json(exchange, collect(api, caller, true).await?).await
 }
 
 /// Builds the overview. With `asks_others`, it first polls the other boards for their own status.
-async fn collect(api: &Api, caller: &Caller, asks_others: bool) -> Result<Value, Fault> {
+async fn collect(api: &Api, caller: &Caller, asks_others: bool) -> HandlerResult<Value> {
     api.member.replayed().await;
     if asks_others && let Some(asking) = api.overview.ask_others(api) {
         within(OTHERS_WITHIN, asking).await;
     }
-    let seen = boards::all(api).await?;
+    let seen = boards::cluster_status(api).await?;
     let value = |text: &String| serde_json::from_str::<Value>(text).unwrap_or_default();
     let mut overview = json!({
         "cluster": value(&seen.cluster),
         "boards": seen.boards.values().map(value).collect::<Vec<_>>(),
-        "devices": devices(api, caller).await,
+        "devices": devices::list_json(api, caller).await,
         "services": services(api, caller).await?,
         "troubles": if may_see_troubles(api, caller).await { troubles(api).await? } else { Value::Null },
     });
@@ -120,7 +117,7 @@ async fn collect(api: &Api, caller: &Caller, asks_others: bool) -> Result<Value,
 
 /// Returns whether the client may read task failures. Their messages may quote the value of any key.
 pub(super) async fn may_see_troubles(api: &Api, caller: &Caller) -> bool {
-    api.authorize(caller, Needs::of(Need::Read(KeyRange::prefix(TROUBLES.as_bytes())))).await.is_ok()
+    api.require(caller, Need::Read(KeyRange::prefix(TROUBLES.as_bytes()))).await.is_ok()
 }
 
 /// Returns the failures that commands such as `solder render` have reported, limited to what fits on a screen.
@@ -138,26 +135,9 @@ pub(super) async fn troubles(api: &Api) -> Result<Value, Error> {
     Ok(troubles.collect())
 }
 
-/// Returns the devices that the client may read, or null if there are none for this client.
-#[cfg(feature = "gpio")]
-async fn devices(api: &Api, caller: &Caller) -> Value {
-    use crate::api::rest::devices::{Readable, view};
-    let (Ok(view), Ok(readable)) = (view(api), Readable::of(api, caller).await) else { return Value::Null };
-    let mut follower = view.follow();
-    let all = follower.loaded().await;
-    let Some(house) = follower.house() else { return Value::Null };
-    let devices = all.devices.iter().filter(|device| readable.has(api, &device.to_string()));
-    devices.map(|device| live::device(device, &house)).collect()
-}
-
-#[cfg(not(feature = "gpio"))]
-async fn devices(_: &Api, _: &Caller) -> Value {
-    Value::Null
-}
-
-async fn services(api: &Api, caller: &Caller) -> Result<Value, Fault> {
+async fn services(api: &Api, caller: &Caller) -> HandlerResult<Value> {
     let Some(prefix) = readable(caller, SERVICES.as_bytes()) else { return Ok(Value::Null) };
-    if api.authorize(caller, Needs::of(Need::Read(KeyRange::prefix(&prefix)))).await.is_err() {
+    if api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.is_err() {
         return Ok(Value::Null);
     }
     // Clients can write more services than this board reads in one request. Still return the rest of the overview.

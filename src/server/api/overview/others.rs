@@ -58,7 +58,7 @@ pub(super) struct Others {
 
 impl Others {
     pub(super) fn of(&self, id: NodeId) -> Answer {
-        self.known.borrow().get(&id).cloned().unwrap_or_else(|| unknown("this board is being asked"))
+        self.known.borrow().get(&id).cloned().unwrap_or_else(|| unavailable("this board is being asked"))
     }
 
     /// Returns a job that polls the boards, if a poll is due and no other client is running one.
@@ -79,7 +79,7 @@ impl Others {
             let security = own_access(&member).map(Arc::new);
             let mut known = BTreeMap::new();
             for group in infos.chunks(AT_ONCE) {
-                known.extend(join_all(group.iter().map(|info| one(info, security.as_ref()))).await);
+                known.extend(join_all(group.iter().map(|info| poll_board(info, security.as_ref()))).await);
             }
             others.settle(known);
             others.asked.set(Some(Instant::now()));
@@ -99,7 +99,7 @@ impl Others {
     }
 }
 
-fn unknown(why: impl Into<String>) -> Answer {
+fn unavailable(why: impl Into<String>) -> Answer {
     Err(Unknown { why: why.into(), is_trouble: false })
 }
 
@@ -111,7 +111,7 @@ fn own_access(member: &Member) -> Option<Security> {
 }
 
 /// Sends a GET request to one board, trying its addresses in order. The error is a message for the user.
-pub(super) async fn of_board(member: &Member, board: &str, path: &str) -> Result<Value, String> {
+pub(crate) async fn of_board(member: &Member, board: &str, path: &str) -> Result<Value, String> {
     let members = member.members(false).await.map_err(|error| error.to_string())?;
     let info = members.into_iter().find(|info| info.name == board);
     let info = info.ok_or_else(|| format!("{board} is no board of this cluster"))?;
@@ -122,7 +122,7 @@ pub(super) async fn of_board(member: &Member, board: &str, path: &str) -> Result
 
 /// Sends a POST request to up to `AT_ONCE` other boards concurrently. It uses only HTTPS, because `body` may contain a
 /// secret. Returns each board's name, the address at which it responded, and its response.
-pub(in crate::api) async fn ask_all(
+pub(crate) async fn ask_all(
     member: &Member,
     path: &str,
     body: &str,
@@ -163,10 +163,10 @@ async fn answer_of(
     Err(last)
 }
 
-async fn one(info: &MemberInfo, security: Option<&Arc<Security>>) -> (NodeId, Answer) {
-    let mut last = unknown("it publishes no address for clients");
+async fn poll_board(info: &MemberInfo, security: Option<&Arc<Security>>) -> (NodeId, Answer) {
+    let mut last = unavailable("it publishes no address for clients");
     for endpoint in endpoints(info, security).into_iter().take(URLS_MAX) {
-        last = ask(&endpoint, info).await;
+        last = fetch_status(&endpoint, info).await;
         if last.is_ok() {
             break;
         }
@@ -185,7 +185,7 @@ fn endpoints(info: &MemberInfo, security: Option<&Arc<Security>>) -> Vec<Endpoin
     info.client_urls.iter().filter_map(endpoint).collect()
 }
 
-async fn ask(endpoint: &Endpoint, info: &MemberInfo) -> Answer {
+async fn fetch_status(endpoint: &Endpoint, info: &MemberInfo) -> Answer {
     const ONLY_ITSELF: &str = "its disk and version are known only on that board: after `solder access new NAME`, boards tell each other";
     // A `localhost` URL reaches this board instead of the other one, unless both run on the same machine.
     let is_elsewhere = is_of_this_machine(endpoint.name()) && !info.peer_urls.iter().any(|url| is_here(url));
@@ -193,15 +193,15 @@ async fn ask(endpoint: &Endpoint, info: &MemberInfo) -> Answer {
     let begun = Instant::now();
     let answer = match ask_plain(endpoint, request, ANSWER).await {
         Ok(answer) => answer,
-        Err(_) if is_elsewhere => return unknown(ONLY_ITSELF),
+        Err(_) if is_elsewhere => return unavailable(ONLY_ITSELF),
         Err(why) if begun.elapsed() >= ANSWER => return Err(Unknown { why, is_trouble: true }),
-        Err(why) => return unknown(why),
+        Err(why) => return unavailable(why),
     };
     let board = serde_json::from_slice::<Value>(&answer.body).ok().filter(|_| answer.status == 200);
     match board {
         Some(board) if board["id"] == info.id.to_string() => Ok(board),
-        Some(_) => unknown(ONLY_ITSELF),
-        None => unknown(format!(
+        Some(_) => unavailable(ONLY_ITSELF),
+        None => unavailable(format!(
             "{endpoint} does not tell its disk and version: its build of Solder may be older"
         )),
     }

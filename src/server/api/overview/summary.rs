@@ -1,4 +1,5 @@
-//! Adds the headline and the list of all conditions to an overview. `solder status` also applies this to overviews from older servers.
+//! Adds the headline and the list of all conditions to an overview.
+//! `solder status` also applies this to overviews from version 0.2.0, which have no conditions.
 
 use serde::Deserialize as _;
 use serde_json::{Value, json};

@@ -4,10 +4,10 @@ use ring::digest::{Context, SHA256};
 use solder_base::logging;
 use solder_node::member::Content;
 
-use super::{Api, Caller, Closed, Exchange, Fault, Head, NO_SNIFF, NO_STORE, Need, Needs, status};
+use super::{Api, Caller, Closed, Exchange, HandlerResult, Head, NO_SNIFF, NO_STORE, Need, Needs, status};
 use crate::api::rights::OfUsers;
 
-pub(super) async fn download(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn download(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     api.authorize(caller, Needs::of(Need::Everything).for_users(OfUsers::RoleRoot)).await?;
     let mut reader = api.member.snapshot(Content::Seen).await?;
     let today = logging::now_utc().map_or(String::new(), |now| format!("-{}", &now[..10]));

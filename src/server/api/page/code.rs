@@ -3,10 +3,10 @@
 use qrcode::{Color, EcLevel, QrCode};
 use serde_json::json;
 
-use super::{Exchange, Fault, body, send_json, wrong};
+use super::{Exchange, HandlerResult, body, send_json, wrong};
 
 /// `{"text":".."}` becomes `{"rows":["1110..",..]}`.
-pub(super) async fn answer(exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn answer(exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = body(exchange).await?;
     let text = request["text"].as_str().unwrap_or_default();
     let code = QrCode::with_error_correction_level(text, EcLevel::L)

@@ -28,27 +28,23 @@ use solder_base::{
     signal::{Job, finished, returning},
     types::{Bytes, Error, KeyRange, RangeRequest, Revision},
 };
-#[cfg(feature = "gpio")]
 use solder_control::device::Changed;
 use solder_core::store::RevRecord;
-#[cfg(feature = "gpio")]
-use solder_edge::devices::Follower;
 use solder_edge::services::SERVICES;
 use solder_node::member::{WatchId, WatchMessage, WatchStream, changes_after, changes_in};
 
 use super::{
-    Api, Caller, Exchange, Fault, Head, NO_SNIFF, NO_STORE, Need, Needs, Refusal, bytes_of,
+    Api, Caller, Exchange, Fault, HandlerResult, Head, NO_SNIFF, NO_STORE, Need, Refusal, authorize_prefix,
+    bytes_of,
     overview::{
         self,
         boards::{self, Seen},
         live,
     },
-    query, readable, status, wrong,
+    query, status, wrong,
 };
-#[cfg(feature = "gpio")]
-use crate::api::rest::devices::Readable;
 use crate::{
-    api::{calls::next_change, forms::UNBUFFERED},
+    api::{calls::next_message, devices::Feed, forms::UNBUFFERED},
     http::Room,
 };
 
@@ -67,9 +63,6 @@ const KEYS_REST: Duration = Duration::from_secs(1);
 /// The maximum number of watch messages in one event. The watch hub limits the size of each message.
 const MESSAGES_MAX: usize = 16;
 
-/// The maximum number of devices in one event.
-const DEVICES_MAX: usize = 200;
-
 const SERVICES_WATCH: WatchId = WatchId(0);
 
 /// The key prefix that the web UI displays. Its watch is canceled at the first change and restarted after a pause.
@@ -87,9 +80,7 @@ struct Live<'a, 'x> {
     stream: WatchStream,
     room: Room,
     view: Option<View>,
-    /// Devices, and which of them the client may read.
-    #[cfg(feature = "gpio")]
-    devices: Option<(Follower, Readable)>,
+    devices: Feed,
     /// The board status that was last sent. `None` if the web UI does not show boards.
     boards: Option<Rc<Seen>>,
     /// The task failures that were last sent. `None` if the client may not read them.
@@ -103,21 +94,20 @@ struct Live<'a, 'x> {
 
 enum Happened {
     Gone,
-    #[cfg(feature = "gpio")]
     Devices(Changed),
     News(Result<WatchMessage, Error>),
     Asked,
     Late,
 }
 
-pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["show", "keys"])?;
     let shown: Vec<&str> =
         query.first("show").unwrap_or_default().split(',').filter(|name| !name.is_empty()).collect();
     if let Some(name) = shown.iter().find(|name| !["boards", "devices", "services"].contains(name)) {
         return Err(wrong(format!("show: {name:?} is none of boards, devices, services")).into());
     }
-    api.authorize(caller, Needs::of(Need::Known)).await?;
+    api.require(caller, Need::Known).await?;
     api.member.replayed().await;
     let prefix = query.first("keys").map(bytes_of).transpose()?;
     let headers = &[NO_STORE, UNBUFFERED, NO_SNIFF];
@@ -129,8 +119,7 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
         exchange,
         stream: api.member.watch_stream(),
         view: None,
-        #[cfg(feature = "gpio")]
-        devices: None,
+        devices: Feed::default(),
         boards: shown.contains(&"boards").then(Rc::default),
         troubles: overview::may_see_troubles(api, caller).await.then_some(Value::Null),
         services: None,
@@ -140,9 +129,9 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     };
     live.hello(caller).await?;
     let result = async {
-        #[cfg(feature = "gpio")]
         if shown.contains(&"devices") {
-            live.begin_devices(caller).await?;
+            let events = live.devices.start(api, caller).await?;
+            live.send_all(events).await?;
         }
         if shown.contains(&"services") {
             live.begin_services(caller).await?;
@@ -163,18 +152,18 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
 }
 
 impl Live<'_, '_> {
-    async fn send(&mut self, name: &str, data: &Value) -> Result<(), Fault> {
+    async fn send(&mut self, name: &str, data: &Value) -> HandlerResult {
         self.send_text(name, &data.to_string()).await
     }
 
     /// `json` must not contain line breaks, because it is sent as one `data` line.
-    async fn send_text(&mut self, name: &str, json: &str) -> Result<(), Fault> {
+    async fn send_text(&mut self, name: &str, json: &str) -> HandlerResult {
         self.told_at = Instant::now();
         self.room.wait().await;
         Ok(self.exchange.chunk(format!("event: {name}\ndata: {json}\n\n").as_bytes()).await?)
     }
 
-    async fn hello(&mut self, caller: &Caller) -> Result<(), Fault> {
+    async fn hello(&mut self, caller: &Caller) -> HandlerResult {
         let limits = match caller {
             Caller::Open | Caller::Stranger(_) => json!({}),
             Caller::User(user) => json!({ "access": user.login.user }),
@@ -189,54 +178,23 @@ impl Live<'_, '_> {
         self.send("hello", &hello).await
     }
 
-    async fn deny(&mut self, name: &str, refusal: &Refusal) -> Result<(), Fault> {
+    async fn deny(&mut self, name: &str, refusal: &Refusal) -> HandlerResult {
         self.send("denied", &json!({ "show": name, "why": refusal.text() })).await
     }
 
-    #[cfg(feature = "gpio")]
-    async fn begin_devices(&mut self, caller: &Caller) -> Result<(), Fault> {
-        let readable = match Readable::of(self.api, caller).await {
-            Ok(readable) => readable,
-            Err(refusal) => return self.deny("devices", &refusal).await,
-        };
-        let mut follower = crate::api::rest::devices::view(self.api)?.follow();
-        let all = follower.loaded().await;
-        self.devices = Some((follower, readable));
-        self.send_devices(&all, true).await
-    }
-
-    #[cfg(feature = "gpio")]
-    async fn send_devices(&mut self, changed: &Changed, is_all: bool) -> Result<(), Fault> {
-        let mut items: Vec<Value> = Vec::new();
-        if let Some((follower, readable)) = &self.devices
-            && let Some(house) = follower.house()
-        {
-            let boards = changed.boards.iter().filter(|board| readable.has(self.api, board));
-            items.extend(boards.map(|board| live::lines(board, &house)));
-            let devices = changed.devices.iter();
-            let devices = devices.filter(|device| readable.has(self.api, &device.to_string()));
-            items.extend(devices.map(|device| live::device(device, &house)));
+    async fn send_all(&mut self, events: Vec<(&str, String)>) -> HandlerResult {
+        for (name, json) in events {
+            self.send_text(name, &json).await?;
         }
-        let (mut rest, mut is_first) = (&*items, is_all);
-        loop {
-            let (part, later) = rest.split_at(rest.len().min(DEVICES_MAX));
-            self.send("devices", &json!({ "all": is_first, "more": !later.is_empty(), "items": part }))
-                .await?;
-            if later.is_empty() {
-                return Ok(());
-            }
-            (rest, is_first) = (later, false);
-        }
+        Ok(())
     }
 
     /// Sends all services, and starts watching for later changes.
-    async fn begin_services(&mut self, caller: &Caller) -> Result<(), Fault> {
-        let range = KeyRange::prefix(
-            &readable(caller, SERVICES.as_bytes()).unwrap_or_else(|| SERVICES.as_bytes().into()),
-        );
-        if let Err(refusal) = self.api.authorize(caller, Needs::of(Need::Read(range.clone()))).await {
-            return self.deny("services", &refusal).await;
-        }
+    async fn begin_services(&mut self, caller: &Caller) -> HandlerResult {
+        let range = match authorize_prefix(self.api, caller, SERVICES.as_bytes().into()).await {
+            Ok(prefix) => KeyRange::prefix(&prefix),
+            Err(refusal) => return self.deny("services", &refusal).await,
+        };
         self.services = Some(range.key.clone());
         let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
         let mut reader = self.api.member.range(request, true).await?;
@@ -244,7 +202,7 @@ impl Live<'_, '_> {
         let mut is_first = true;
         loop {
             let slice = reader.next().await?;
-            let items: Vec<Value> = slice.rows.iter().filter_map(|row| live::service(&row)).collect();
+            let items: Vec<Value> = slice.rows.iter().filter_map(|row| live::record_json(&row)).collect();
             let is_last = slice.end.is_some();
             self.send("services", &json!({ "all": is_first, "more": !is_last, "items": items })).await?;
             if is_last {
@@ -254,20 +212,19 @@ impl Live<'_, '_> {
         }
     }
 
-    async fn look_at_keys(&mut self, prefix: Bytes, caller: &Caller) -> Result<(), Fault> {
-        // For an access token that is limited to a prefix, start at that prefix.
-        let prefix = readable(caller, &prefix).unwrap_or(prefix);
+    async fn look_at_keys(&mut self, prefix: Bytes, caller: &Caller) -> HandlerResult {
+        let prefix = match authorize_prefix(self.api, caller, prefix).await {
+            Ok(prefix) => prefix,
+            Err(refusal) => return self.deny("keys", &refusal).await,
+        };
         let range = KeyRange::prefix(&prefix);
-        if let Err(refusal) = self.api.authorize(caller, Needs::of(Need::Read(range.clone()))).await {
-            return self.deny("keys", &refusal).await;
-        }
         let watch = WatchId(SERVICES_WATCH.0 + 1);
         self.stream.create(watch, changes_after(range, self.api.member.header().revision))?;
         self.view = Some(View { prefix, watch, again: None });
         Ok(())
     }
 
-    async fn run(&mut self) -> Result<(), Fault> {
+    async fn run(&mut self) -> HandlerResult {
         loop {
             if self.boards.is_some() && Instant::now() >= self.look_at {
                 self.look().await?;
@@ -279,13 +236,9 @@ impl Live<'_, '_> {
                         return Ok(self.exchange.finish().await?);
                     }
                 }
-                #[cfg(feature = "gpio")]
-                Happened::Devices(mut changed) => {
+                Happened::Devices(changed) => {
                     Timer::after(COLLECTED_FOR).await;
-                    if let Some((follower, _)) = &self.devices {
-                        changed.add(follower.take());
-                    }
-                    self.send_devices(&changed, false).await?;
+                    self.send_all(self.devices.drain(self.api, changed)).await?;
                 }
                 Happened::Asked => self.look_at = Instant::now(),
                 Happened::Late => self.go_on().await?,
@@ -297,25 +250,17 @@ impl Live<'_, '_> {
         let again = self.view.as_ref().and_then(|view| view.again).map(|(at, _)| at);
         let look = self.boards.as_ref().map(|_| self.look_at);
         let due = [Some(self.told_at + ALIVE_EVERY), again, look].into_iter().flatten().min();
-        #[cfg(feature = "gpio")]
-        let devices = &mut self.devices;
-        let Live { exchange, asking, stream, room, .. } = self;
+        let Live { exchange, asking, stream, room, devices, .. } = self;
         let late = returning(Timer::at(due.unwrap_or_else(Instant::now)), Happened::Late);
         let gone = returning(exchange.closed(), Happened::Gone);
         let asked = returning(finished(asking), Happened::Asked);
-        let news = async { Happened::News(next_change(stream, room).await) };
-        #[cfg(feature = "gpio")]
-        let news = future::or(news, async {
-            match devices {
-                Some((follower, _)) => Happened::Devices(follower.changed().await),
-                None => std::future::pending().await,
-            }
-        });
+        let news = async { Happened::News(next_message(stream, room).await) };
+        let news = future::or(news, async { Happened::Devices(devices.changed().await) });
         future::or(future::or(gone, asked), future::or(news, late)).await
     }
 
     /// Refreshes the status of all boards, and sends what has changed.
-    async fn look(&mut self) -> Result<(), Fault> {
+    async fn look(&mut self) -> HandlerResult {
         self.look_at = Instant::now() + LOOK_EVERY;
         if self.asking.is_none() {
             self.asking = self.api.overview.ask_others(self.api);
@@ -326,7 +271,7 @@ impl Live<'_, '_> {
                 self.send("troubles", &troubles).await?;
             }
         }
-        let seen = boards::all(self.api).await?;
+        let seen = boards::cluster_status(self.api).await?;
         let known = self.boards.replace(seen.clone()).unwrap_or_default();
         if known == seen {
             return Ok(());
@@ -347,7 +292,7 @@ impl Live<'_, '_> {
 
     /// Sends a change, batched with the changes that follow shortly. Returns false if the history was compacted, in
     /// which case the web UI has to reconnect.
-    async fn tell(&mut self, first: WatchMessage) -> Result<bool, Fault> {
+    async fn tell(&mut self, first: WatchMessage) -> HandlerResult<bool> {
         let mut items: BTreeMap<Bytes, Value> = BTreeMap::new();
         let (mut message, mut count) = (Some(first), 0);
         if message.as_ref().is_some_and(|first| first.watch <= SERVICES_WATCH) {
@@ -359,7 +304,7 @@ impl Live<'_, '_> {
             } else {
                 let Some(events) = changes_in(what) else { return Ok(false) };
                 let item =
-                    |record: &RevRecord| Some((record.key.clone(), live::service(&record.as_record())?));
+                    |record: &RevRecord| Some((record.key.clone(), live::record_json(&record.as_record())?));
                 items.extend(events.iter().filter_map(|event| item(&event.record)));
             }
             count += 1;
@@ -372,7 +317,7 @@ impl Live<'_, '_> {
     }
 
     /// Sends a `keys` event and pauses the watch, because one change is enough to make the web UI reload the keys.
-    async fn keys_changed(&mut self, watch: WatchId, revision: Revision) -> Result<(), Fault> {
+    async fn keys_changed(&mut self, watch: WatchId, revision: Revision) -> HandlerResult {
         let Some(view) = self.view.as_mut().filter(|view| view.watch == watch && view.again.is_none()) else {
             return Ok(());
         };
@@ -381,7 +326,7 @@ impl Live<'_, '_> {
         self.send("keys", &json!({})).await
     }
 
-    async fn go_on(&mut self) -> Result<(), Fault> {
+    async fn go_on(&mut self) -> HandlerResult {
         let now = Instant::now();
         if let Some(view) = &mut self.view
             && let Some((_, revision)) = view.again.take_if(|(at, _)| *at <= now)

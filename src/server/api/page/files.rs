@@ -40,7 +40,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
                       frame-ancestors 'none'; base-uri 'none'";
 
 /// Returns whether a browser is requesting the web UI at `/`. Other clients get the same response there as from etcd.
-pub(in crate::api) fn is_wanted(exchange: &Exchange<'_>) -> bool {
+pub(crate) fn is_wanted(exchange: &Exchange<'_>) -> bool {
     const HTML: &[u8] = b"text/html";
     let accepts = |accept: &[u8]| accept.windows(HTML.len()).any(|part| part.eq_ignore_ascii_case(HTML));
     exchange.path() == "/" && exchange.header("accept").is_some_and(accepts)

@@ -11,7 +11,8 @@ use solder_base::types::{Bytes, KeyRange, Revision, hex};
 use solder_node::member::{WatchId, WatchNews, changes_after, changes_in};
 
 use super::{
-    Api, Caller, Code, Exchange, Fault, Need, Needs, Refusal, key_in, query, readable, send_json, tree::text,
+    Api, Caller, Code, Exchange, HandlerResult, Refusal, authorize_prefix, key_in, query, send_json,
+    tree::text,
 };
 
 /// The maximum length of the list. People do not read more.
@@ -25,12 +26,10 @@ const REMEMBERED_MAX: usize = 10_000;
 
 const WATCH: WatchId = WatchId(0);
 
-pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["below"])?;
-    let asked = key_in(&query, "below")?;
-    let prefix = readable(caller, &asked).unwrap_or(asked);
+    let prefix = authorize_prefix(api, caller, key_in(&query, "below")?).await?;
     let range = KeyRange::prefix(&prefix);
-    api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
     let begun = Instant::now();
     let mut stream = api.member.watch_stream();
     let mut gone: BTreeMap<Bytes, Revision> = BTreeMap::new();

@@ -2,14 +2,12 @@
 //! the revision that the web UI displays.
 
 use serde_json::{Value, json};
-use solder_base::types::{
-    Bytes, Command, Error, KeyRange, LeaseId, Outcome, PutRequest, RangeRequest, Revision, TxnOp, hex,
-};
+use solder_base::types::{Bytes, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, hex};
 use solder_control::device::txn;
 use solder_core::store::{Record, RevRecord};
 
 use super::{
-    Api, Caller, Code, Exchange, Fault, Need, Needs, Refusal, body, bytes_of, key_in, query, send_json,
+    Api, Caller, Code, Exchange, HandlerResult, Need, Refusal, body, bytes_of, key_in, query, send_json,
     tree::text, words, wrong,
 };
 
@@ -19,19 +17,19 @@ pub(super) const TEXT_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of versions in one response. Each version takes a separate read.
 const VERSIONS_MAX: usize = 10;
 
-fn request(key: &Bytes, revision: Revision) -> RangeRequest {
+fn range_request(key: &Bytes, revision: Revision) -> RangeRequest {
     RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() }
 }
 
 async fn at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<RevRecord>, Error> {
-    let mut reader = api.member.range(request(key, revision), true).await?;
+    let mut reader = api.member.range(range_request(key, revision), true).await?;
     let slice = reader.next().await?;
     Ok(slice.rows.iter().next().map(RevRecord::from))
 }
 
 /// Encodes a value: in full if it is editable text, otherwise only its start. The response has an age in seconds
 /// instead of a time, because a browser's clock is more reliable than a board's.
-fn value(api: &Api, row: &Record<'_>) -> Value {
+fn value_json(api: &Api, row: &Record<'_>) -> Value {
     let whole =
         str::from_utf8(row.value).ok().filter(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0'));
     let beginning = &row.value[..row.value.len().min(256)];
@@ -43,15 +41,15 @@ fn value(api: &Api, row: &Record<'_>) -> Value {
     })
 }
 
-pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["key"])?;
     let key = key_in(&query, "key")?;
-    api.authorize(caller, Needs::of(Need::Read(KeyRange::single(key.clone())))).await?;
-    solder_core::store::check_range(&request(&key, Revision(0)))?;
+    api.require(caller, Need::Read(KeyRange::single(key.clone()))).await?;
+    solder_core::store::check_range(&range_request(&key, Revision(0)))?;
     let Some(row) = at(api, &key, Revision(0)).await? else {
         return send_json(exchange, json!({ "key": hex(&key), "text": text(&key), "isGone": true })).await;
     };
-    let mut answer = value(api, &row.as_record());
+    let mut answer = value_json(api, &row.as_record());
     answer["key"] = json!(hex(&key));
     answer["text"] = json!(text(&key));
     answer["size"] = json!(words::size(row.value.len() as u64));
@@ -77,10 +75,10 @@ async fn lease(api: &Api, id: LeaseId) -> String {
 }
 
 /// The versions before a revision, the newest first.
-pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["key", "before"])?;
     let key = key_in(&query, "key")?;
-    api.authorize(caller, Needs::of(Need::Read(KeyRange::single(key.clone())))).await?;
+    api.require(caller, Need::Read(KeyRange::single(key.clone()))).await?;
     let before = query.first("before").and_then(|text| text.parse::<i64>().ok()).filter(|before| *before > 0);
     let mut before = before.ok_or(Refusal::REVISION)?;
     let mut versions = Vec::new();
@@ -92,7 +90,7 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
         let found = if before > 1 { at(api, &key, Revision(before - 1)).await } else { Ok(None) };
         match found {
             Ok(Some(row)) => {
-                versions.push(value(api, &row.as_record()));
+                versions.push(value_json(api, &row.as_record()));
                 before = row.rev.main.0;
             }
             Ok(None) => break Some("The key did not exist before."),
@@ -106,15 +104,15 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
 }
 
 /// Parses the key and the revision that the web UI displays. Revision 0 means that the key does not exist.
-fn shown(request: &Value) -> Result<(Bytes, Revision), Refusal> {
+fn parse_key_revision(request: &Value) -> Result<(Bytes, Revision), Refusal> {
     let key = bytes_of(request["key"].as_str().unwrap_or_default())?;
     let revision = request["revision"].as_i64().filter(|revision| *revision >= 0).ok_or(Refusal::REVISION)?;
     Ok((key, Revision(revision)))
 }
 
-pub(super) async fn change(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn change(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = body(exchange).await?;
-    let (key, shown) = shown(&request)?;
+    let (key, shown) = parse_key_revision(&request)?;
     let value = request["value"].as_str().ok_or_else(|| wrong("there is no value"))?;
     api.check_value(caller, &key, value.as_bytes()).await?;
     // A changed value keeps its lease.
@@ -123,10 +121,10 @@ pub(super) async fn change(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     only_if_shown(api, key, shown, TxnOp::Put(put), exchange).await
 }
 
-pub(super) async fn delete(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
-    let (key, shown) = shown(&body(exchange).await?)?;
+pub(super) async fn delete(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let (key, shown) = parse_key_revision(&body(exchange).await?)?;
     let range = KeyRange::single(key.clone());
-    api.authorize(caller, Needs::of(Need::Delete(range.clone()))).await?;
+    api.require(caller, Need::Delete(range.clone())).await?;
     only_if_shown(api, key, shown, txn::delete(range), exchange).await
 }
 
@@ -136,11 +134,9 @@ async fn only_if_shown(
     shown: Revision,
     op: TxnOp,
     exchange: &mut Exchange<'_>,
-) -> Result<(), Fault> {
-    let applied = api.propose(Command::Txn(txn::if_unchanged(key, shown, vec![op]))).await?;
-    if let Outcome::Txn(txn) = applied.outcome
-        && txn.succeeded
-    {
+) -> HandlerResult {
+    let txn = api.propose_txn(txn::if_unchanged(key, shown, vec![op])).await?;
+    if txn.succeeded {
         return send_json(exchange, json!({ "revision": txn.revision.0 })).await;
     }
     let why = match shown {

@@ -9,18 +9,18 @@ use solder_node::{
     member::{InviteError, Login},
 };
 
-use super::{Api, Code, Exchange, Fault, NO_SNIFF, NO_STORE, Refusal, body, files, text, wrong};
+use super::{Api, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, Refusal, body, files, text, wrong};
 use crate::api::rights::{COOKIE, USER_COOKIE};
 
 /// The cookie's lifetime. Browsers keep cookies for at most 400 days.
 const KEPT_S: u32 = 400 * 86_400;
 
 /// Returns whether `path` is served without a credential.
-pub(in crate::api) fn is_open(path: &str) -> bool {
+pub(crate) fn is_open(path: &str) -> bool {
     path == "/login" || files::find(path).is_some()
 }
 
-pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = body(exchange).await?;
     if let Some(user) = request["user"].as_str() {
         let password = request["password"].as_str().unwrap_or_default().to_owned();
@@ -30,7 +30,7 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), 
     let code = Credential::read(format!("Bearer {}", code.trim()).as_bytes()).ok_or_else(|| {
         wrong("this is no code: scan the one that `solder access new phone` shows on a board, or copy what follows # in its address")
     })?;
-    // The browser may be failing over from another board's web UI, see `onward`.
+    // The browser may be failing over from another board's web UI, see `failover`.
     if let Some(token) = api.page.onward.take(&code) {
         return grant(exchange, COOKIE, &token, json!({ "access": code.access() })).await;
     }
@@ -47,19 +47,14 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), 
 }
 
 /// Logs in with a password. The login expires like any other login of this user.
-async fn sign_in(
-    api: &Api,
-    user: String,
-    password: String,
-    exchange: &mut Exchange<'_>,
-) -> Result<(), Fault> {
+async fn sign_in(api: &Api, user: String, password: String, exchange: &mut Exchange<'_>) -> HandlerResult {
     let at = api.check_password(&user, password).await?;
     let answer = json!({ "user": user });
     let token = api.make_token(Login { user, at }).await?;
     grant(exchange, USER_COOKIE, &token, answer).await
 }
 
-async fn grant(exchange: &mut Exchange<'_>, cookie: &str, token: &str, answer: Value) -> Result<(), Fault> {
+async fn grant(exchange: &mut Exchange<'_>, cookie: &str, token: &str, answer: Value) -> HandlerResult {
     // Browsers discard a `Secure` cookie that is set over plain HTTP, which is used on the board itself.
     let secure = if exchange.is_tls() { "Secure; " } else { "" };
     let cookie =

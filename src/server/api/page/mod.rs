@@ -7,12 +7,12 @@
 //!                                          boards, devices and services have the format of `overview`
 //!   tree       /page/keys, /page/find      lists and searches keys, one screen at a time
 //!   key        /page/key, /page/history    reads, edits and deletes one key
-//!   gone       /page/gone                  deleted keys whose values may still be in the history
-//!   onward     /page/onward, /page/keep    one-time codes for failing over to another board's web UI
-//!   command    /page/device                switches an output, and waits for its board to confirm
+//!   deleted    /page/gone                  deleted keys whose values may still be in the history
+//!   failover   /page/onward, /page/keep    one-time codes for failing over to another board's web UI
+//!   (devices)  /page/device                switches an output, and waits for its board to confirm
 //!              /page/automation            validates an automation before the web UI writes its key
 //!   backup     /page/backup                downloads a snapshot
-//!   code       /page/qr                    encodes a QR code
+//!   qr         /page/qr                    encodes a QR code
 //!              /page/v3/..                 any RPC, with this browser's permissions
 //! ```
 //!
@@ -24,8 +24,6 @@
 
 mod backup;
 mod code;
-#[cfg(feature = "gpio")]
-mod command;
 mod events;
 mod files;
 mod gone;
@@ -39,9 +37,9 @@ use serde_json::Value;
 pub(super) use self::{files::is_wanted, login::is_open};
 use crate::{
     api::{
-        Api, calls,
+        Api, calls, devices,
         forms::{
-            Code, Fault, Refusal,
+            Code, Fault, HandlerResult, Refusal,
             query::{self, Query},
             status,
             text::{self, NO_SNIFF, NO_STORE, send_json},
@@ -53,7 +51,7 @@ use crate::{
     },
     http::{Closed, Exchange, Head},
 };
-use solder_base::types::{Bytes, Error, hex};
+use solder_base::types::{Bytes, Error, KeyRange, hex};
 use solder_node::{auth::Need, member::draw};
 
 /// The request header that carries the CSRF token.
@@ -75,7 +73,7 @@ impl State {
     }
 }
 
-/// `path`: what follows `/page`, or `/`.
+/// Handles a request. `path` is what follows `/page`, or `/`.
 pub(super) async fn handle(
     api: &Api,
     caller: &Caller,
@@ -91,7 +89,7 @@ pub(super) async fn handle(
     let result = match exchange.method() {
         "GET" => read(api, caller, path, exchange).await,
         "POST" if path == "/login" => login::login(api, exchange).await,
-        "POST" if path == "/keep" => onward::keep(api, caller, exchange).await,
+        "POST" if path == "/keep" => onward::issue_code(api, caller, exchange).await,
         "POST" if !has_token(api, exchange) => {
             Err(told("this change has no valid token: load the page again").into())
         }
@@ -104,7 +102,7 @@ pub(super) async fn handle(
     text::conclude(api, result, exchange).await
 }
 
-async fn read(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+async fn read(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     match path {
         "/events" => Box::pin(events::stream(api, caller, exchange)).await,
         "/keys" | "/find" | "/key" | "/history" | "/gone" if api.member.only_listens() => {
@@ -121,16 +119,12 @@ async fn read(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_
     }
 }
 
-async fn change(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+async fn change(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     match path {
         "/change" => key::change(api, caller, exchange).await,
         "/delete" => key::delete(api, caller, exchange).await,
         "/qr" => code::answer(exchange).await,
-        #[cfg(feature = "gpio")]
-        "/device" => command::answer(api, caller, exchange).await,
-        #[cfg(feature = "gpio")]
-        "/automation" => command::check_automation(api, caller, exchange).await,
-        _ => Ok(text::not_found(exchange).await?),
+        _ => devices::handle_page_post(api, caller, path, exchange).await,
     }
 }
 
@@ -143,7 +137,7 @@ fn has_token(api: &Api, exchange: &Exchange<'_>) -> bool {
 }
 
 /// Reads the request body, which must be one JSON object.
-async fn body(exchange: &mut Exchange<'_>) -> Result<Value, Fault> {
+pub(super) async fn body(exchange: &mut Exchange<'_>) -> HandlerResult<Value> {
     let body = exchange.body(BODY_BYTES_MAX).await.map_err(|error| match error {
         crate::http::BodyError::Closed => Fault::Closed,
         error => wrong(error.to_string()).into(),
@@ -162,4 +156,11 @@ fn bytes_of(digits: &str) -> Result<Bytes, Refusal> {
 /// Decodes a hexadecimal key from the query. A missing parameter is the empty key.
 fn key_in(query: &Query, name: &str) -> Result<Bytes, Refusal> {
     bytes_of(query.first(name).unwrap_or_default())
+}
+
+/// Checks that the client may read the keys under `prefix`, and returns the prefix. For an access token that is limited
+/// to a longer prefix, it checks and returns the token's prefix instead.
+async fn authorize_prefix(api: &Api, caller: &Caller, prefix: Bytes) -> Result<Bytes, Refusal> {
+    let prefix = readable(caller, &prefix).unwrap_or(prefix);
+    api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.map(|()| prefix)
 }

@@ -21,7 +21,7 @@ use solder_node::{
     member::draw,
 };
 
-use super::{Api, Caller, Exchange, Fault, body, send_json, told, wrong};
+use super::{Api, Caller, Exchange, HandlerResult, body, send_json, told, wrong};
 use crate::api::overview;
 
 const KEPT_FOR: Duration = Duration::from_secs(86_400);
@@ -62,7 +62,7 @@ impl Onward {
 }
 
 /// Handles another board's request to issue a code for one of its browsers.
-pub(super) async fn keep(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn issue_code(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     if !matches!(caller, Caller::Access(granted) if granted.credential.is_board()) {
         return Err(told("only another board may ask for this").into());
     }
@@ -78,7 +78,7 @@ pub(super) async fn keep(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
 
 /// Lists the URLs to which this browser can fail over. The list is empty for a browser without an access token cookie,
 /// which either needs no credential or logs in another way.
-pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let own = match caller {
         Caller::Access(granted) => granted.credential.of_cookie(),
         _ => None,

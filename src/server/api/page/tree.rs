@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest, hex};
 use solder_core::store::Record;
 
-use super::{Api, Caller, Exchange, Fault, Need, Needs, key_in, query, readable, send_json, wrong};
+use super::{Api, Caller, Exchange, HandlerResult, authorize_prefix, key_in, query, send_json, wrong};
 
 /// A screenful on a desktop.
 const ENTRIES_MAX: usize = 100;
@@ -33,21 +33,16 @@ struct Listed {
     next: Option<Bytes>,
 }
 
-pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["below", "from"])?;
-    // For an access token that is limited to a prefix, start at that prefix.
-    let asked = key_in(&query, "below")?;
-    let prefix = readable(caller, &asked).unwrap_or(asked);
+    let prefix = authorize_prefix(api, caller, key_in(&query, "below")?).await?;
     let range = KeyRange::prefix(&prefix);
-    api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
     let from = key_in(&query, "from")?;
     let listed = read(api, &prefix, KeyRange { key: from.max(range.key), ..range }).await?;
     let next = listed.next.map(hex);
-    send_json(
-        exchange,
-        json!({ "below": hex(&prefix), "text": text(&prefix), "entries": listed.entries, "next": next }),
-    )
-    .await
+    let json =
+        json!({ "below": hex(&prefix), "text": text(&prefix), "entries": listed.entries, "next": next });
+    send_json(exchange, json).await
 }
 
 async fn read(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listed, Error> {
@@ -124,14 +119,13 @@ pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-pub(super) async fn find(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(super) async fn find(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["text", "from"])?;
     let wanted = query.first("text").unwrap_or_default().to_lowercase();
     if wanted.is_empty() {
         return Err(wrong("text: there is nothing to search for").into());
     }
-    let range = KeyRange::prefix(&readable(caller, b"").unwrap_or_default());
-    api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
+    let range = KeyRange::prefix(&authorize_prefix(api, caller, Bytes::new()).await?);
     let range = KeyRange { key: key_in(&query, "from")?.max(range.key), ..range };
     let request =
         RangeRequest { range, keys_only: true, limit: SEARCHED_MAX as i64, ..RangeRequest::default() };

@@ -23,18 +23,14 @@
 
 use std::time::Duration;
 
-use futures_lite::future;
-use solder_base::{
-    signal::returning,
-    types::{Error, KeyRange, Revision, limits},
-};
+use solder_base::types::{Error, KeyRange, Revision, limits};
 use solder_node::member::{SharedEvent, WatchEvent, WatchId, WatchNews, WatchRequest};
 
 use crate::{
     api::{
         Api, LARGE_BYTES,
-        calls::next_change,
-        forms::{Fault, Refusal, UNBUFFERED, status, text::NO_SNIFF},
+        calls::next_while_connected,
+        forms::{HandlerResult, Refusal, UNBUFFERED, status, text::NO_SNIFF},
         rest::line,
     },
     http::{Closed, Exchange, Head},
@@ -42,12 +38,12 @@ use crate::{
 
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-pub(in crate::api) async fn watch(
+pub(crate) async fn watch(
     api: &Api,
     range: KeyRange,
     start: Option<Revision>,
     exchange: &mut Exchange<'_>,
-) -> Result<(), Fault> {
+) -> HandlerResult {
     api.member.replayed().await;
     let start = resumed(exchange)?.or(start).unwrap_or(api.member.header().revision.next());
     if range.key.is_empty() {
@@ -69,21 +65,16 @@ pub(in crate::api) async fn watch(
     let headers =
         &[("Cache-Control", "no-cache"), UNBUFFERED, NO_SNIFF, ("Content-Security-Policy", "sandbox")];
     exchange.start(Head { status: status::OK, content_type: "text/event-stream", headers }).await?;
-    let room = exchange.room();
     exchange.chunk(format!(": watching from revision {start}\n\n").as_bytes()).await?;
     loop {
-        let gone = returning(exchange.closed(), None);
-        let Some(message) = future::or(gone, async { Some(next_change(&mut stream, &room).await) }).await
-        else {
-            return Ok(exchange.finish().await?);
-        };
-        let message = match message {
-            Ok(message) => message,
+        let message = match next_while_connected(&mut stream, exchange).await {
+            Some(Ok(message)) => message,
             // When the client reconnects, it gets the error as an HTTP status.
-            Err(error) => {
+            Some(Err(error)) => {
                 exchange.chunk(format!(": {error}\n\n").as_bytes()).await?;
                 return Ok(exchange.finish().await?);
             }
+            None => return Ok(exchange.finish().await?),
         };
         let last = matches!(message.what, WatchNews::Compacted(_));
         match &message.what {
@@ -125,7 +116,7 @@ fn text(revision: Revision, news: &WatchNews) -> Vec<u8> {
     }
 }
 
-/// `open`: more events of this revision may follow.
+/// Encodes events. `open` is the revision of which more events may follow, if any.
 fn text_of(events: &[SharedEvent], open: Option<Revision>) -> Vec<u8> {
     let mut out = Vec::new();
     for (event, id) in with_ids(events, open) {

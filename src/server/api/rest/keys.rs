@@ -5,10 +5,10 @@
 //! | request | response |
 //! |---|---|
 //! | `GET /kv/a` | the value; 404 if there is none. `ETag` is the key's mod revision |
-//! | `GET /kv/a/?prefix` | one JSON line for each key with this prefix (see `line`), in order of keys |
+//! | `GET /kv/a/?prefix` | one JSON line for each key with this prefix (see `ndjson`), in order of keys |
 //! | `GET /kv/a?watch`, `?watch&prefix` | server-sent events (see `events`) |
 //! | `PUT /kv/a` | stores the body; `ETag` is its revision |
-//! | `PUT /kv/devices/<this board>/lamp/set` | also works without a leader for this board's outputs: 202 |
+//! | `PUT` without a quorum | 202 if this board can apply the key by itself (see `key_rules`) |
 //! | `PUT /kv/a?ttl=10s` | stores the body until that time has passed |
 //! | `DELETE /kv/a` | 404 if there was none |
 //! | `DELETE /kv/a/?prefix` | `{"deleted":3}` |
@@ -39,11 +39,12 @@ use crate::{
     api::{
         Api, LARGE_BYTES,
         forms::{
-            Fault, Refusal, query, status,
+            Fault, HandlerResult, Refusal, query, status,
             text::{self, NO_SNIFF, text_head},
         },
+        key_rules,
         rest::{events, line, wrong},
-        rights::{Caller, Needs, named_client},
+        rights::{Caller, Needs},
     },
     http::{Closed, Exchange, Head, decode_path},
 };
@@ -77,7 +78,7 @@ enum Condition {
     OneOf(Vec<Revision>),
 }
 
-pub(in crate::api) async fn handle(
+pub(crate) async fn handle(
     api: &Api,
     caller: &Caller,
     path: &str,
@@ -102,11 +103,11 @@ fn range_of(key: Bytes, is_prefix: bool) -> KeyRange {
     if is_prefix { KeyRange::prefix(&key) } else { KeyRange::single(key) }
 }
 
-async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["prefix", "watch", "rev"])?;
     let is_prefix = query.switch("prefix")?;
     let range = range_of(key_of(path)?, is_prefix);
-    api.authorize(caller, Needs::of(Need::Read(range.clone()))).await?;
+    api.require(caller, Need::Read(range.clone())).await?;
     if query.switch("watch")? {
         let start = query.first("rev").map(str::parse).transpose().map_err(|_| Refusal::REVISION)?;
         return events::watch(api, range, start.map(Revision), exchange).await;
@@ -114,10 +115,10 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     if query.first("rev").is_some() {
         return Err(Refusal::parameter("rev", &["prefix", "watch (and rev with it)"]).into());
     }
-    if is_prefix { list(api, range, exchange).await } else { value(api, range, exchange).await }
+    if is_prefix { list(api, range, exchange).await } else { get_value(api, range, exchange).await }
 }
 
-async fn value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = RangeRequest { range, ..RangeRequest::default() };
     solder_core::store::check_range(&request)?;
     let mut reader = api.member.range(request, false).await?;
@@ -138,7 +139,7 @@ async fn value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Resul
 }
 
 /// Streams one line for each key. If it cannot finish, the connection is closed.
-async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = RangeRequest { range, ..RangeRequest::default() };
     let mut reader = api.member.range(request, false).await?;
     let head = Head { status: status::OK, content_type: LINES_TYPE, headers: &[NO_SNIFF, SANDBOX] };
@@ -188,20 +189,18 @@ async fn spill(exchange: &mut Exchange<'_>, head: Head<'_>, out: &mut Vec<u8>) -
     Ok(())
 }
 
-async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["ttl"])?;
     let key = key_of(path)?;
     api.authorize(caller, Needs::of_put(&key)).await?;
     let ttl = query.first("ttl").map(ttl_s).transpose()?;
-    let condition = condition(exchange)?;
+    let condition = precondition(exchange)?;
     let value = exchange.body(api.options.request_bytes_max).await?;
     api.check_value(caller, &key, &value).await?;
-    #[cfg(feature = "gpio")]
-    if condition == Condition::Always
-        && ttl.is_none()
-        && let Some(output) = output_here(api, &key)
-    {
-        return command(api, caller, output, &value, exchange).await;
+    let is_plain = condition == Condition::Always && ttl.is_none();
+    if is_plain && key_rules::put_without_quorum(api, caller, &key, &value, exchange).await? {
+        let text = b"Applied locally. It will sync when the cluster is back\n";
+        return Ok(exchange.reply(text_head(status::ACCEPTED), text).await?);
     }
     let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
     solder_core::store::check(&Command::Put(put.clone()))?;
@@ -211,8 +210,9 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     };
     let range = KeyRange::single(put.key.clone());
     let put = PutRequest { lease, ..put };
-    let client = named_client(api, caller, &put);
-    let result = propose(api, &condition, range, client.into_iter().chain([TxnOp::Put(put)]).collect()).await;
+    let companion = key_rules::companion_op(api, caller, &put);
+    let ops = companion.into_iter().chain([TxnOp::Put(put)]).collect();
+    let result = propose(api, &condition, range, ops).await;
     if !matches!(result, Ok(Some(_))) && !lease.is_none() {
         // No key uses the lease. If it cannot be revoked now, it expires.
         let _ = api.member.lease_revoke(lease).await;
@@ -228,41 +228,12 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     }
 }
 
-/// Returns the local output that `key` commands, if this board is cut off from the cluster and cannot write the key.
-#[cfg(feature = "gpio")]
-fn output_here<'a>(api: &'a Api, key: &[u8]) -> Option<(&'a solder_edge::devices::Handle, String)> {
-    use solder_control::device::{DeviceName, Part};
-    let (device, part) = DeviceName::of_key(key)?;
-    let own = api.devices.as_ref()?.own()?;
-    let is_here = !api.member.is_current() && device.board == api.member.name();
-    (is_here && part == Part::Set).then_some((own, device.name))
-}
-
-/// Executes a command for a local output. A board does this even without a quorum.
-#[cfg(feature = "gpio")]
-async fn command(
-    api: &Api,
-    caller: &Caller,
-    (own, name): (&solder_edge::devices::Handle, String),
-    value: &[u8],
-    exchange: &mut Exchange<'_>,
-) -> Result<(), Fault> {
-    let action = solder_control::device::Action::parse(&String::from_utf8_lossy(value)).map_err(wrong)?;
-    let by = crate::api::rest::devices::client(api, caller, exchange, "a client");
-    let done = own.order(&name, solder_edge::devices::Order::Act(action), &by).await;
-    done.map_err(|failure| {
-        super::devices::refusal(&solder_control::device::DeviceName::new(&api.member.name(), &name), failure)
-    })?;
-    let text = b"Applied locally. It will sync when the cluster is back\n";
-    Ok(exchange.reply(text_head(status::ACCEPTED), text).await?)
-}
-
-async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["prefix"])?;
     let is_prefix = query.switch("prefix")?;
     let range = range_of(key_of(path)?, is_prefix);
-    api.authorize(caller, Needs::of(Need::Delete(range.clone()))).await?;
-    let condition = condition(exchange)?;
+    api.require(caller, Need::Delete(range.clone())).await?;
+    let condition = precondition(exchange)?;
     let op = TxnOp::DeleteRange(DeleteRangeRequest { range: range.clone(), prev_kv: false });
     let deleted = match propose(api, &condition, range, vec![op]).await? {
         Some(TxnPart::Delete(delete)) => delete.deleted,
@@ -334,7 +305,7 @@ impl Condition {
     }
 }
 
-fn condition(exchange: &Exchange<'_>) -> Result<Condition, Refusal> {
+fn precondition(exchange: &Exchange<'_>) -> Result<Condition, Refusal> {
     condition_of(exchange.header("if-match"), exchange.header("if-none-match"))
 }
 
@@ -365,7 +336,7 @@ fn revision_of(tag: &[u8]) -> Result<Option<Revision>, Refusal> {
     Ok((!is_weak).then_some(Revision(revision)))
 }
 
-async fn precondition_failed(exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+async fn precondition_failed(exchange: &mut Exchange<'_>) -> HandlerResult {
     let text = b"the key does not meet the condition of If-Match or If-None-Match\n";
     Ok(exchange.reply(text_head(status::PRECONDITION_FAILED), text).await?)
 }
@@ -374,7 +345,7 @@ fn etag(revision: Revision) -> String {
     format!("\"{revision}\"")
 }
 
-/// Is `tag` in a list such as `"7", W/"8"`?
+/// Returns whether `tag` is in a list such as `"7", W/"8"`.
 fn names(tags: &[u8], tag: &str) -> bool {
     let mut tags = tags.split(|&byte| byte == b',').map(<[u8]>::trim_ascii);
     tags.any(|one| one == b"*" || one.strip_prefix(b"W/").unwrap_or(one) == tag.as_bytes())

@@ -15,7 +15,7 @@ use solder_core::store::Record;
 const PIECE_BYTES: usize = 32 << 10;
 
 /// Like `write`, but returns the line in chunks, for a value that is too large to copy in memory.
-pub(in crate::api) fn pieces<'a>(record: &Record<'a>) -> Box<dyn Iterator<Item = Vec<u8>> + 'a> {
+pub(crate) fn pieces<'a>(record: &Record<'a>) -> Box<dyn Iterator<Item = Vec<u8>> + 'a> {
     let (mut before, text) = (Vec::new(), std::str::from_utf8(record.value).ok());
     before.push(b'{');
     write_bytes(&mut before, record.key, "\"key\":", "\"key_b64\":");
@@ -47,7 +47,7 @@ fn text_pieces(mut rest: &str) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-pub(in crate::api) fn write(record: &Record<'_>, out: &mut Vec<u8>) {
+pub(crate) fn write(record: &Record<'_>, out: &mut Vec<u8>) {
     out.push(b'{');
     write_bytes(out, record.key, "\"key\":", "\"key_b64\":");
     if !record.tombstone {

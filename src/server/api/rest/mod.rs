@@ -1,7 +1,6 @@
-//! REST endpoints for curl and scripts: `/kv`, `/devices`, `/services` and `/self`. They use raw values and plain JSON.
+//! REST endpoints for curl and scripts: `/kv`, `/services` and `/self`. They use raw values and plain JSON.
+//! `/devices` is in `devices::rest`.
 
-#[cfg(feature = "gpio")]
-pub(super) mod devices;
 mod events;
 pub(super) mod keys;
 mod line;

@@ -12,12 +12,8 @@
 
 use std::collections::BTreeMap;
 
-use futures_lite::future;
 use serde_json::{Value, json};
-use solder_base::{
-    signal::returning,
-    types::{Error, KeyRange, Revision},
-};
+use solder_base::types::{Error, KeyRange, Revision};
 use solder_edge::services::{Instance, SERVICES, of_key};
 use solder_node::{
     auth::Need,
@@ -27,20 +23,21 @@ use solder_node::{
 use crate::{
     api::{
         Api,
-        calls::next_change,
+        calls::next_while_connected,
         forms::{
-            Code, Fault, Refusal, query, status,
+            Fault, HandlerResult, Refusal, query, status,
             text::{self, text_head},
         },
-        rights::{Caller, Needs},
+        rest::wrong,
+        rights::Caller,
     },
     http::{Closed, Exchange, decode_path},
 };
 
 const SETTINGS: &str = "settings/";
 
-/// `path`: what follows `/self`.
-pub(in crate::api) async fn handle(
+/// Handles a request. `path` is what follows `/self`.
+pub(crate) async fn handle(
     api: &Api,
     caller: &Caller,
     path: &str,
@@ -60,19 +57,20 @@ fn ranges(board: &str) -> [KeyRange; 3] {
     below.map(|below| KeyRange::prefix(below.as_bytes()))
 }
 
-async fn answer(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+async fn answer(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["wait"])?;
     let board = api.member.name();
     for range in ranges(&board) {
-        api.authorize(caller, Needs::of(Need::Read(range))).await?;
+        api.require(caller, Need::Read(range)).await?;
     }
     match query.first("wait") {
         None => {}
         Some("") => wait(api, &board, api.member.header().revision, exchange).await?,
         Some(text) => {
             let after = text.parse().ok().filter(|revision| (0..i64::MAX).contains(revision));
-            let wrong = || format!("wait: {text:?} is no revision: use the one of an earlier answer");
-            let after = after.ok_or_else(|| Refusal::told(Code::InvalidArgument, wrong()))?;
+            let invalid =
+                || wrong(format!("wait: {text:?} is no revision: use the one of an earlier answer"));
+            let after = after.ok_or_else(invalid)?;
             wait(api, &board, Revision(after), exchange).await?;
         }
     }
@@ -130,7 +128,7 @@ async fn own(api: &Api, board: &str) -> Result<Value, Error> {
 }
 
 /// Waits until something that belongs to the board has changed after a revision.
-async fn wait(api: &Api, board: &str, after: Revision, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+async fn wait(api: &Api, board: &str, after: Revision, exchange: &mut Exchange<'_>) -> HandlerResult {
     // A future revision comes from a store that has since been replaced, so the client's data may be wrong.
     if after > api.member.header().revision {
         return Ok(());
@@ -139,13 +137,11 @@ async fn wait(api: &Api, board: &str, after: Revision, exchange: &mut Exchange<'
     for (id, range) in (0..).zip(ranges(board)) {
         stream.create(WatchId(id), changes_after(range, after))?;
     }
-    let room = exchange.room();
     let is_own =
         |key: &[u8]| !key.starts_with(SERVICES.as_bytes()) || of_key(key).is_some_and(|of| of.1 == board);
     loop {
-        let news = async { Ok(next_change(&mut stream, &room).await?) };
-        let gone = returning(exchange.closed(), Err(Fault::Closed));
-        let changes = changes_in(future::or(gone, news).await?.what);
+        let message = next_while_connected(&mut stream, exchange).await.ok_or(Fault::Closed)??;
+        let changes = changes_in(message.what);
         if changes.is_none_or(|events| events.iter().any(|event| is_own(&event.record.key))) {
             return Ok(());
         }

@@ -17,19 +17,19 @@ use crate::{
     api::{
         Api,
         forms::{
-            Fault, query, status,
+            HandlerResult, query, status,
             text::{self, text_head},
         },
         rest::wrong,
-        rights::{Caller, Needs},
+        rights::Caller,
     },
     http::{Closed, Exchange, decode_query},
 };
 
 const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
 
-/// `path`: what follows `/services`.
-pub(in crate::api) async fn handle(
+/// Handles a request. `path` is what follows `/services`.
+pub(crate) async fn handle(
     api: &Api,
     caller: &Caller,
     path: &str,
@@ -50,15 +50,10 @@ pub(in crate::api) async fn handle(
     text::conclude(api, result, exchange).await
 }
 
-async fn list(
-    api: &Api,
-    caller: &Caller,
-    name: Option<&str>,
-    exchange: &mut Exchange<'_>,
-) -> Result<(), Fault> {
+async fn list(api: &Api, caller: &Caller, name: Option<&str>, exchange: &mut Exchange<'_>) -> HandlerResult {
     let name = name.map(plain_name).transpose().map_err(wrong)?;
     let below = name.as_ref().map_or(SERVICES.to_owned(), |name| format!("{SERVICES}{name}/"));
-    api.authorize(caller, Needs::of(Need::Read(KeyRange::prefix(below.as_bytes())))).await?;
+    api.require(caller, Need::Read(KeyRange::prefix(below.as_bytes()))).await?;
     let services = api.catalogue.list(below.as_bytes()).await?;
     let text = match &name {
         None => serde_json::to_vec(&services),
@@ -82,10 +77,10 @@ async fn change(
     name: &str,
     health: &str,
     exchange: &mut Exchange<'_>,
-) -> Result<(), Fault> {
+) -> HandlerResult {
     let name = plain_name(name).map_err(wrong)?;
     let board = api.member.name();
-    api.authorize(caller, Needs::of(Need::Write(KeyRange::single(key(&name, &board))))).await?;
+    api.require(caller, Need::Write(KeyRange::single(key(&name, &board)))).await?;
     let body = exchange.body(api.options.request_bytes_max).await?;
     let text = String::from_utf8(body).map_err(|_| wrong("the body is no text"))?;
     let query = exchange.query();
@@ -119,7 +114,7 @@ const LISTS: [&str; 2] = ["tags", "meta"];
 /// Merges the query and the body of a request, which may both describe the service.
 fn described(query: Option<&str>, body: &str) -> Result<BTreeMap<String, String>, String> {
     let mut all: BTreeMap<String, String> = BTreeMap::new();
-    for (key, value) in form(query.unwrap_or_default())?.into_iter().chain(pairs(body.trim())?) {
+    for (key, value) in form(query.unwrap_or_default())?.into_iter().chain(parse_body(body.trim())?) {
         match all.get_mut(&key) {
             None => drop(all.insert(key, value)),
             Some(items) if LISTS.contains(&&*key) => *items += &format!(",{value}"),
@@ -136,7 +131,7 @@ fn form(text: &str) -> Result<Vec<(String, String)>, String> {
 }
 
 /// `port=8080&check=/health`, or `{"port": 8080, "tags": ["v2"]}`.
-fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
+fn parse_body(text: &str) -> Result<Vec<(String, String)>, String> {
     use serde_json::Value;
     if !text.starts_with('{') {
         return if text.is_empty() || text.contains('=') {

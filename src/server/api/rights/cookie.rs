@@ -4,8 +4,8 @@ use solder_node::auth::{BROWSER, Credential};
 
 use crate::http::Requester;
 
-pub(in crate::api) const COOKIE: &str = "solder";
-pub(in crate::api) const USER_COOKIE: &str = "solder-user";
+pub(crate) const COOKIE: &str = "solder";
+pub(crate) const USER_COOKIE: &str = "solder-user";
 
 /// The credential of a browser.
 pub(super) fn cookie(requester: &Requester<'_>) -> Option<Credential> {
@@ -14,7 +14,7 @@ pub(super) fn cookie(requester: &Requester<'_>) -> Option<Credential> {
 
 /// The token of a user who has signed in.
 pub(super) fn user_token<'a>(requester: &'a Requester<'_>) -> Option<&'a str> {
-    value(requester.header("cookie")?, USER_COOKIE)
+    cookie_value(requester.header("cookie")?, USER_COOKIE)
 }
 
 fn value<'a>(cookies: &'a [u8], name: &str) -> Option<&'a str> {
@@ -23,7 +23,7 @@ fn value<'a>(cookies: &'a [u8], name: &str) -> Option<&'a str> {
 }
 
 fn credential(cookies: &[u8]) -> Option<Credential> {
-    let token = value(cookies, COOKIE)?;
+    let token = cookie_value(cookies, COOKIE)?;
     let Credential { name, secret } = Credential::read(format!("Bearer {token}").as_bytes())?;
     Some(Credential { name: format!("{BROWSER}{name}"), secret })
 }

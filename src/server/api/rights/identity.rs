@@ -37,7 +37,7 @@ use crate::{
 
 impl Api {
     /// Identifies the client, and serves the request for as long as the client has permission.
-    pub(in crate::api) async fn serve_identified(
+    pub(crate) async fn serve_identified(
         &self,
         route: Route,
         exchange: &mut Exchange<'_>,
@@ -57,7 +57,7 @@ impl Api {
         self.serve_while_valid(route, &caller, exchange).await
     }
 
-    pub(in crate::api) async fn identify(&self, route: &Route, requester: &Requester<'_>) -> Caller {
+    pub(crate) async fn identify(&self, route: &Route, requester: &Requester<'_>) -> Caller {
         let header = authorization(requester);
         let header = header.as_deref();
         if let Some(caller) = shown(route, header, requester).and_then(|given| self.access(given)) {

@@ -40,7 +40,7 @@ const STACK_BYTES: usize = 256 << 10;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-pub(in crate::api) struct Passwords {
+pub(crate) struct Passwords {
     options: auth::Options,
     /// `None` if the server issues simple tokens instead of JWTs.
     jwt: Option<Arc<Jwt>>,
@@ -51,7 +51,7 @@ pub(in crate::api) struct Passwords {
 }
 
 impl Passwords {
-    pub(in crate::api) fn new(options: auth::Options) -> Passwords {
+    pub(crate) fn new(options: auth::Options) -> Passwords {
         let jwt = options.jwt.as_ref().map(|keys| Jwt::new(keys).expect("the settings were checked"));
         Passwords {
             options,
@@ -62,7 +62,7 @@ impl Passwords {
         }
     }
 
-    pub(in crate::api) async fn hash(&self, password: String) -> Result<PasswordHash, Refusal> {
+    pub(crate) async fn hash(&self, password: String) -> Result<PasswordHash, Refusal> {
         let cost = self.options.bcrypt_cost;
         self.compute(move || password::hash(&password, cost)).await?.map_err(Refusal::unknown)
     }
@@ -112,7 +112,7 @@ fn run(jobs: &Receiver<Job>) {
 
 impl Api {
     /// Issues a login token for a user whose password has been verified.
-    pub(in crate::api) async fn make_token(&self, login: Login) -> Result<String, Refusal> {
+    pub(crate) async fn make_token(&self, login: Login) -> Result<String, Refusal> {
         let Some(jwt) = self.passwords.jwt.clone() else {
             return Ok(self.member.log_in(login, self.passwords.options.token_ttl));
         };
@@ -122,7 +122,7 @@ impl Api {
     }
 
     /// Returns the login that a token belongs to. Fails if the token is invalid or has expired.
-    pub(in crate::api) async fn login_of(&self, token: &str) -> Result<Login, Refusal> {
+    pub(crate) async fn login_of(&self, token: &str) -> Result<Login, Refusal> {
         let login = match &self.passwords.jwt {
             Some(jwt) => self.web_login(jwt, token, now()?),
             None => self.member.login(token, self.passwords.options.token_ttl).await,
@@ -144,7 +144,7 @@ impl Api {
     }
 
     /// Verifies a password, and returns the auth revision at which it was correct.
-    pub(in crate::api) async fn check_password(&self, name: &str, given: String) -> Result<u64, Refusal> {
+    pub(crate) async fn check_password(&self, name: &str, given: String) -> Result<u64, Refusal> {
         let users = self.member.users();
         if !users.is_enabled {
             return Err(AuthError::NotEnabled.into());

@@ -14,7 +14,6 @@ use std::{borrow::Cow, cell::RefCell, fmt, time::Instant};
 
 use solder_base::types::{AuthError, AuthState, Error, KeyRange, LeaseId, ROOT, RangeEnd};
 use solder_client::rpc::AuthenticateRequest;
-use solder_control::device::{closed_to_delete, closed_to_write};
 use solder_node::{
     auth::{Credential, Need, Rights, is_basic},
     member::Login,
@@ -22,7 +21,7 @@ use solder_node::{
 
 use super::{
     cookie::cookie,
-    needs::{COMMAND_BYTES_MAX, Needs, OfUsers, SCHEDULE_BYTES_MAX},
+    needs::{Needs, OfUsers},
 };
 use crate::{
     api::{
@@ -31,13 +30,14 @@ use crate::{
             Code, Refusal, refuse, reply_refusal,
             text::{NO_SNIFF, text_head},
         },
+        key_rules,
         routes::Route,
     },
     http::{Closed, Exchange, Head, Requester},
 };
 
 /// The client of a request.
-pub(in crate::api) enum Caller {
+pub(crate) enum Caller {
     /// Needs no credential.
     Open,
     Access(Box<Granted>),
@@ -47,13 +47,13 @@ pub(in crate::api) enum Caller {
 }
 
 /// A valid access token and its rights.
-pub(in crate::api) struct Granted {
-    pub(in crate::api) credential: Credential,
-    pub(in crate::api) rights: Rights,
+pub(crate) struct Granted {
+    pub(crate) credential: Credential,
+    pub(crate) rights: Rights,
 }
 
-pub(in crate::api) struct LoggedIn {
-    pub(in crate::api) login: Login,
+pub(crate) struct LoggedIn {
+    pub(crate) login: Login,
     /// The ranges that this request reads. The user needs read permission for them until the request ends.
     reads: RefCell<Vec<KeyRange>>,
 }
@@ -70,7 +70,7 @@ impl fmt::Display for Caller {
 }
 
 impl LoggedIn {
-    pub(in crate::api) fn new(login: Login) -> LoggedIn {
+    pub(crate) fn new(login: Login) -> LoggedIn {
         LoggedIn { login, reads: RefCell::default() }
     }
 
@@ -99,8 +99,8 @@ impl LoggedIn {
                     Need::Read(_) | Need::Write(_) | Need::Delete(_) if place >= own => {
                         "the use of all keys of the lease".to_owned()
                     }
-                    Need::Read(range) => format!("reading {}", keys(range)),
-                    Need::Write(range) | Need::Delete(range) => format!("writing {}", keys(range)),
+                    Need::Read(range) => format!("reading {}", describe_range(range)),
+                    Need::Write(range) | Need::Delete(range) => format!("writing {}", describe_range(range)),
                     Need::Known | Need::Change | Need::Manage | Need::Everything => "this".to_owned(),
                 };
                 return Some(format!("the roles of the user {user} do not permit {what}"));
@@ -122,7 +122,7 @@ fn permits(users: &AuthState, user: &str, need: &Need) -> bool {
 }
 
 /// Describes a key range for error messages.
-fn keys(range: &KeyRange) -> String {
+pub(crate) fn describe_range(range: &KeyRange) -> String {
     let text = |key: &[u8]| format!("{:?}", String::from_utf8_lossy(key));
     let first = text(&range.key);
     match range.end() {
@@ -137,7 +137,7 @@ fn keys(range: &KeyRange) -> String {
 impl Api {
     /// Identifies the client while authentication is disabled. Fails if the client needs a credential and has not sent
     /// a valid one.
-    pub(in crate::api) fn caller(&self, route: &Route, requester: &Requester<'_>) -> Result<Caller, Refusal> {
+    pub(crate) fn caller(&self, route: &Route, requester: &Requester<'_>) -> Result<Caller, Refusal> {
         if matches!(route, Route::OpenPage(_)) {
             return Ok(Caller::Open);
         }
@@ -170,12 +170,12 @@ impl Api {
     }
 
     /// Returns the caller for an access token, or `None` if the credential is not valid.
-    pub(in crate::api) fn access(&self, credential: Credential) -> Option<Caller> {
+    pub(crate) fn access(&self, credential: Credential) -> Option<Caller> {
         let rights = self.member.rights(&credential)?;
         Some(Caller::Access(Box::new(Granted { credential, rights })))
     }
 
-    pub(in crate::api) fn tell_of_wrong_credential(&self, requester: &Requester<'_>) {
+    pub(crate) fn tell_of_wrong_credential(&self, requester: &Requester<'_>) {
         if let Some(left_out) = self.wrong_credentials.borrow_mut().may(Instant::now()) {
             log::warn!(
                 "a client at {} has shown a credential that is wrong or was revoked{left_out}",
@@ -185,11 +185,7 @@ impl Api {
     }
 
     /// Authorizes a decoded request.
-    pub(in crate::api) async fn check(
-        &self,
-        caller: &Caller,
-        needs: impl FnOnce() -> Needs,
-    ) -> Result<(), Refusal> {
+    pub(crate) async fn check(&self, caller: &Caller, needs: impl FnOnce() -> Needs) -> Result<(), Refusal> {
         match caller {
             Caller::Open => Ok(()),
             // Boxed, because most requests never come here.
@@ -197,8 +193,13 @@ impl Api {
         }
     }
 
+    /// Authorizes a request that has a single need.
+    pub(crate) fn require(&self, caller: &Caller, need: Need) -> impl Future<Output = Result<(), Refusal>> {
+        self.authorize(caller, Needs::of(need))
+    }
+
     /// Decides whether `caller` may make a request with these needs.
-    pub(in crate::api) async fn authorize(&self, caller: &Caller, needs: Needs) -> Result<(), Refusal> {
+    pub(crate) async fn authorize(&self, caller: &Caller, needs: Needs) -> Result<(), Refusal> {
         let is_unmapped = needs.is_unmapped;
         let result = match caller {
             Caller::Open => Ok(()),
@@ -225,20 +226,19 @@ impl Api {
         needs.extend(self.needs_of_leases(&leases).await?);
         let name = granted.credential.access();
         match needs.iter().find(|need| !granted.rights.allows(need)) {
-            None if !needs.is_empty() => self.check_devices(&format!("the access {name}"), &needs).await,
+            None if !needs.is_empty() => {
+                key_rules::check_reserved(self, &format!("the access {name}"), &needs).await
+            }
             denied => Err(Refusal::denied(name, &granted.rights, denied)),
         }
     }
 
     /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is reserved for other
-    /// clients, and commands must be short, because boards keep them in memory.
+    /// clients, and some keys limit the size of their values.
     fn check_values(&self, granted: &Granted, needs: &Needs) -> Result<(), Refusal> {
         let name = granted.credential.access();
-        if needs.has_long_command {
-            let why = format!(
-                "the access {name} may write at most {COMMAND_BYTES_MAX} bytes into a key of a device, and {SCHEDULE_BYTES_MAX} into a schedule"
-            );
-            return Err(Refusal::from(AuthError::Denied).because(why));
+        if needs.has_oversized_value {
+            return Err(Refusal::from(AuthError::Denied).because(key_rules::explain_oversized(name)));
         }
         if !needs.takes_room || self.member.has_room_for_limited() {
             return Ok(());
@@ -251,37 +251,8 @@ impl Api {
     }
 
     /// Authorizes a put including its value, for handlers that read the value after they have authorized the key.
-    pub(in crate::api) async fn check_value(
-        &self,
-        caller: &Caller,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<(), Refusal> {
-        self.authorize(caller, Needs::of_put(&key.into()).with_value(key, value)).await
-    }
-
-    /// Rejects writes to the keys in which boards report on their devices. A limited client may never write those keys,
-    /// whatever its other permissions are.
-    async fn check_devices(&self, client: &str, needs: &[Need]) -> Result<(), Refusal> {
-        for need in needs {
-            let closed = match need {
-                Need::Write(range) => closed_to_write(range),
-                // A range delete is rejected only if the range contains such keys.
-                Need::Delete(range) => match closed_to_delete(range) {
-                    Some(part) if !part.is_single() && !self.member.has_any(part.clone()).await? => None,
-                    part => part,
-                },
-                _ => None,
-            };
-            if let Some(part) = closed {
-                let why = format!(
-                    "{client} may change devices only by their keys `set`, `press`, `label`, `schedule` and `wire/..`, and only boards write {}",
-                    keys(&part)
-                );
-                return Err(Refusal::from(AuthError::Denied).because(why));
-            }
-        }
-        Ok(())
+    pub(crate) async fn check_value(&self, caller: &Caller, key: &[u8], value: &[u8]) -> Result<(), Refusal> {
+        self.authorize(caller, Needs::of_put(&key.into()).join(key_rules::value_needs(key, value))).await
     }
 
     /// Returns the needs for the keys of the leases that a request reads or ends.
@@ -325,7 +296,7 @@ impl Api {
             return Err(Refusal::from(AuthError::Denied).because(why));
         }
         if !is_root {
-            self.check_devices(&format!("the user {}", user.login.user), &needs.needs).await?;
+            key_rules::check_reserved(self, &format!("the user {}", user.login.user), &needs.needs).await?;
         }
         let reads = needs.needs.into_iter().filter_map(|need| match need {
             Need::Read(range) => Some(range),
@@ -337,7 +308,7 @@ impl Api {
     }
 
     /// Waits until the client's credential becomes invalid, or no longer permits what this request reads.
-    pub(in crate::api) async fn until_access_ends(&self, caller: &Caller) {
+    pub(crate) async fn until_access_ends(&self, caller: &Caller) {
         match caller {
             Caller::Access(granted) => {
                 self.member.until_access_ends(&granted.credential, &granted.rights).await;
@@ -350,18 +321,14 @@ impl Api {
 
 /// Returns the client's credential header. In order of precedence: the token header of etcd clients, `Authorization`,
 /// or the token in a WebSocket handshake.
-pub(in crate::api) fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8]>> {
+pub(crate) fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8]>> {
     let header = requester.header("grpc-metadata-token").or_else(|| requester.header("authorization"));
     let of_socket = || requester.socket_token().map(|token| [b"Bearer ", token].concat().into());
     header.map(Cow::from).or_else(of_socket)
 }
 
 /// Returns the access token that a request carries. Requests from the web UI carry it in a cookie.
-pub(in crate::api) fn shown(
-    route: &Route,
-    header: Option<&[u8]>,
-    requester: &Requester<'_>,
-) -> Option<Credential> {
+pub(crate) fn shown(route: &Route, header: Option<&[u8]>, requester: &Requester<'_>) -> Option<Credential> {
     match (header, route) {
         (Some(header), _) => Credential::read(header),
         (None, Route::Browser(_)) => cookie(requester),
@@ -370,7 +337,7 @@ pub(in crate::api) fn shown(
 }
 
 /// Rejects a client without a valid credential, in the route's format. On most routes, browsers then prompt for one.
-pub(in crate::api) async fn unauthorized(
+pub(crate) async fn unauthorized(
     route: &Route,
     exchange: &mut Exchange<'_>,
     refusal: &Refusal,
@@ -394,12 +361,7 @@ pub(in crate::api) async fn unauthorized(
 }
 
 impl Refusal {
-    /// Adds an explanation for people: the cause and the fix.
-    pub(super) fn because(self, why: impl Into<String>) -> Refusal {
-        Refusal { explanation: Some(why.into()), ..self }
-    }
-
-    pub(in crate::api) fn no_credential(is_given: bool) -> Refusal {
+    pub(crate) fn no_credential(is_given: bool) -> Refusal {
         let what = if is_given {
             "this credential is wrong, or was revoked"
         } else {

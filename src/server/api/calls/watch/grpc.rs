@@ -8,8 +8,11 @@ use solder_client::rpc::{self, Message, proto::Writer};
 use solder_core::store::RevRecord;
 use solder_node::member::SharedEvent;
 
-use super::telling::{Frame, row};
-use crate::{api::forms::Grpc, http::Closed};
+use super::telling::{Frame, fields, row};
+use crate::{
+    api::{calls::response::Field, forms::Grpc},
+    http::Closed,
+};
 
 /// The field numbers of a WatchResponse's events, and of a KeyValue's value and lease.
 const EVENTS: u32 = 11;
@@ -49,7 +52,7 @@ pub(super) async fn resume(
         let prev = event.prev.as_ref().filter(|_| frame.flags.prev_kv);
         out.begin(EVENTS, Writer::count(|out| put(&event.record, prev, out)));
         out.given(1, u64::from(event.record.tombstone));
-        for (field, record) in (2..).zip([&event.record].into_iter().chain(prev)) {
+        for (Field(field, _), record) in fields(&event.record, prev) {
             let mut row = row(record);
             out.begin(field, Writer::count(|out| row.put_fields(out)));
             if row.value.len() < PIECE_BYTES {
@@ -86,6 +89,7 @@ pub(super) fn event_bytes(record: &RevRecord, prev: Option<&RevRecord>) -> usize
 /// The fields of an Event.
 fn put(record: &RevRecord, prev: Option<&RevRecord>, out: &mut Writer) {
     out.given(1, u64::from(record.tombstone));
-    out.nested(2, &|out| row(record).put_fields(out));
-    prev.into_iter().for_each(|prev| out.nested(3, &|out| row(prev).put_fields(out)));
+    for (Field(field, _), record) in fields(record, prev) {
+        out.nested(field, &|out| row(record).put_fields(out));
+    }
 }

@@ -14,15 +14,15 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_lite::future;
 use solder_base::{
-    signal::finished,
+    signal::{finished, returning},
     types::{Bytes, Error, KeyRange, Revision, limits},
 };
 use solder_client::rpc::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
 use solder_node::member::{self, WatchId, WatchMessage, WatchNews, WatchStream};
 
 use self::telling::{Flags, Frame, Telling};
-use super::{Api, Caller, Closed, Fault, Lines, Need, Needs, Refusal, ServeStream};
-use crate::http::Room;
+use super::{Api, Caller, Closed, Fault, HandlerResult, Lines, Need, Needs, Refusal, ServeStream};
+use crate::http::{Exchange, Room};
 
 /// The maximum number of watches on one stream. A client that needs more can open another stream.
 const STREAM_WATCHES_MAX: usize = 4096;
@@ -57,7 +57,7 @@ impl ServeStream for WatchRequest {
         })
     }
 
-    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
+    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
         if api.member.is_corrupt() {
             return Err(Error::Corrupt.into());
         }
@@ -83,7 +83,7 @@ impl ServeStream for WatchRequest {
             let may_hear = !lines.has_request();
             let said =
                 async { if may_hear { Turn::Said(lines.receive().await) } else { future::pending().await } };
-            let news = async { Turn::News(next(&mut session.stream, &room).await) };
+            let news = async { Turn::News(next_message(&mut session.stream, &room).await) };
             let gone = async { Turn::Over(finished(&mut end).await) };
             let turn = future::or(said, future::or(news, gone)).await;
             match turn {
@@ -104,7 +104,7 @@ impl ServeStream for WatchRequest {
 
 /// Waits for the next watch message, and takes it only when there is memory to send it. Cancel-safe.
 /// Returns an error if this member has stopped sending events.
-pub(in crate::api) async fn next(stream: &mut WatchStream, room: &Room) -> Result<WatchMessage, Error> {
+pub(crate) async fn next_message(stream: &mut WatchStream, room: &Room) -> Result<WatchMessage, Error> {
     let mut share = None;
     loop {
         stream.ready().await?;
@@ -119,10 +119,19 @@ pub(in crate::api) async fn next(stream: &mut WatchStream, room: &Room) -> Resul
     }
 }
 
+/// Like `next_message`, but returns `None` as soon as the HTTP client disconnects.
+pub(crate) async fn next_while_connected(
+    stream: &mut WatchStream,
+    exchange: &mut Exchange<'_>,
+) -> Option<Result<WatchMessage, Error>> {
+    let room = exchange.room();
+    future::or(returning(exchange.closed(), None), async { Some(next_message(stream, &room).await) }).await
+}
+
 impl Session {
     /// Handles the requests that have arrived. Fails if the first request is invalid. As in etcd, an invalid request
     /// after a valid one is ignored, along with everything after it.
-    async fn requests(&mut self, api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Fault> {
+    async fn requests(&mut self, api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
         let mut is_first = true;
         while let Some(request) = lines.request::<WatchRequest>() {
             match request {

@@ -18,7 +18,7 @@ use solder_node::member::{SharedEvent, WatchEvent, WatchRequest, WatchStream};
 use crate::{
     api::{
         LARGE_BYTES,
-        calls::convert,
+        calls::{convert, response::Field},
         forms::{Lines, Place},
     },
     http::Closed,
@@ -126,7 +126,7 @@ impl Telling {
     }
 }
 
-/// `more`: further events follow.
+/// Sends events as one message, or as several fragments. Set `more` if further events follow.
 async fn send_fragments(
     frame: &Frame,
     events: Vec<SharedEvent>,
@@ -250,8 +250,21 @@ fn fragments(events: &[SharedEvent], flags: Flags) -> Vec<(&[SharedEvent], bool)
 
 fn weight_bytes(event: &WatchEvent, prev_kv: bool) -> usize {
     const NUMBERS_BYTES: usize = 40;
-    let of = |record: &RevRecord| NUMBERS_BYTES + record.key.len() + record.value.len();
-    of(&event.record) + event.prev.as_ref().filter(|_| prev_kv).map_or(0, of)
+    records(event, prev_kv).map(|(_, record)| NUMBERS_BYTES + record.key.len() + record.value.len()).sum()
+}
+
+/// Walks the KeyValue fields of an event, for both encoders: the record, and the previous record if there is one.
+pub(super) fn fields<'a>(
+    record: &'a RevRecord,
+    prev: Option<&'a RevRecord>,
+) -> impl Iterator<Item = (Field, &'a RevRecord)> {
+    let kv = Field(2, if record.tombstone { "{\"type\":\"DELETE\",\"kv\":" } else { "{\"kv\":" });
+    once((kv, record)).chain(prev.map(|prev| (Field(3, ",\"prev_kv\":"), prev)))
+}
+
+/// Like `fields`, but includes the previous record only if the client asked for it.
+fn records(event: &WatchEvent, prev_kv: bool) -> impl Iterator<Item = (Field, &RevRecord)> {
+    fields(&event.record, event.prev.as_ref().filter(|_| prev_kv))
 }
 
 const END: &[u8] = b"]}}";
@@ -280,23 +293,18 @@ fn written_bytes(event: &WatchEvent, prev_kv: bool) -> usize {
     if !is_large(event, prev_kv) {
         return encoded(event, prev_kv).len();
     }
-    let prev = event.prev.as_ref().filter(|_| prev_kv);
-    let before = prev.map_or(0, |prev| PREV_KV.len() + row(prev).written_bytes());
-    kv_of(event).len() + row(&event.record).written_bytes() + before + 1
+    records(event, prev_kv)
+        .map(|(Field(_, key), record)| key.len() + row(record).written_bytes())
+        .sum::<usize>()
+        + 1
 }
 
 /// Returns the JSON of a large event in chunks.
 fn pieces(event: &WatchEvent, prev_kv: bool) -> impl Iterator<Item = Vec<u8>> {
-    let prev = event.prev.as_ref().filter(|_| prev_kv);
-    let before = prev.map(|prev| once(PREV_KV.to_vec()).chain(row_pieces(prev)));
-    let kv = once(kv_of(event).to_vec()).chain(row_pieces(&event.record));
-    kv.chain(before.into_iter().flatten()).chain(once(b"}".to_vec()))
-}
-
-const PREV_KV: &[u8] = b",\"prev_kv\":";
-
-fn kv_of(event: &WatchEvent) -> &'static [u8] {
-    if event.record.tombstone { b"{\"type\":\"DELETE\",\"kv\":" } else { b"{\"kv\":" }
+    let fields = records(event, prev_kv);
+    fields
+        .flat_map(|(Field(_, key), record)| once(key.into()).chain(row_pieces(record)))
+        .chain(once(b"}".to_vec()))
 }
 
 pub(super) fn row(record: &RevRecord) -> rpc::KeyValueAt<'_> {

@@ -11,22 +11,21 @@ use solder_control::device::{DeviceName, Part};
 use solder_edge::devices::Told;
 use solder_node::auth::Need;
 
-use super::{Api, Caller, Exchange, Fault, others, send_json};
+use super::{Api, Caller, Code, Exchange, HandlerResult, Refusal, view, wrong};
 use crate::api::{
-    forms::{Code, Refusal, query},
-    rest::{devices::view, wrong},
-    rights::Needs,
+    forms::{query, text::send_json},
+    overview,
 };
 
 /// Longer than any board keeps its history.
 const HOURS_MAX: u32 = 24 * 8;
 
-pub(super) async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
+pub(crate) async fn handle_history(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::strict(exchange.query(), &["device", "hours", "here"])?;
     let name = query.first("device").unwrap_or_default();
     let device = DeviceName::exact(name)
         .ok_or_else(|| wrong(format!("device={name} is no device: it is called like kitchen/lamp")))?;
-    api.authorize(caller, Needs::of(Need::Read(KeyRange::single(device.key(&Part::State))))).await?;
+    api.require(caller, Need::Read(KeyRange::single(device.key(&Part::State)))).await?;
     let hours = match query.first("hours").map(str::parse::<u32>) {
         None => HOURS_MAX,
         Some(Ok(hours)) => hours,
@@ -41,7 +40,7 @@ pub(super) async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     } else {
         let name: String = name.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/page/past?device={name}&hours={hours}&here=true");
-        let told = others::of_board(&api.member, &device.board, &path).await;
+        let told = overview::of_board(&api.member, &device.board, &path).await;
         told.map_err(|why| Refusal::told(Code::Unavailable, why))?
     };
     send_json(exchange, told).await

@@ -4,16 +4,11 @@
 //! pass builds a `Plan`: it encodes small results completely, and only measures large ones. The second pass sends the
 //! plan, and reads the rows of large results again as it reaches them.
 
-use solder_base::{
-    budget::Share,
-    types::{KeyRev, TxnPart},
-};
+use solder_base::budget::Share;
 use solder_client::rpc::{self, Message, proto::Writer};
-use solder_core::store::RangeDone;
-use solder_node::member::RangeReader;
 
-use super::{Api, Fault, convert, kv::Body};
-use crate::api::forms::Grpc;
+use super::{Api, Encoder, Field, HandlerResult, KeyRev, RangeAt, RangeDone, RangeReader, Value};
+use crate::api::{calls::convert, forms::Grpc};
 
 /// Rows up to this size are encoded in the first pass, and encoded parts up to this size are merged.
 const WHOLE_BYTES: usize = 16 << 10;
@@ -25,6 +20,8 @@ pub(super) struct Plan {
     bytes: usize,
     /// Rows up to this size are encoded in the first pass.
     whole_bytes: usize,
+    /// The memory share of a range that was encoded in the first pass.
+    pub(super) share: Option<Share>,
 }
 
 enum Piece {
@@ -38,14 +35,14 @@ impl Plan {
     /// Starts the plan of a response with its header.
     pub(super) fn response(header: rpc::ResponseHeader) -> Plan {
         let pieces = vec![Piece::Bytes(Grpc::begin(0))];
-        Plan { pieces, bytes: 0, whole_bytes: usize::MAX }.with(header)
+        Plan { pieces, bytes: 0, whole_bytes: usize::MAX, share: None }.with(header)
     }
 
     /// Starts the plan of a nested message. Its rows have no share of the memory budget, so they are encoded in the
     /// first pass only while their total size is small.
     fn inner(&self) -> Plan {
         let whole_bytes = self.whole_bytes.min(WHOLE_BYTES).saturating_sub(self.bytes);
-        Plan { pieces: Vec::new(), bytes: 0, whole_bytes }
+        Plan { pieces: Vec::new(), bytes: 0, whole_bytes, share: None }
     }
 
     fn with(mut self, header: rpc::ResponseHeader) -> Plan {
@@ -82,86 +79,8 @@ impl Plan {
         self.bytes += message.bytes;
     }
 
-    /// Appends the fields after the header. Returns the memory share of a range that was encoded in the first pass.
-    pub(super) async fn body(&mut self, api: &Api, body: Body<'_>) -> Result<Option<Share>, Fault> {
-        match body {
-            Body::Range(reader) => {
-                let (RangeDone { count, more }, share) = self.rows(2, reader).await?;
-                self.write(|out| {
-                    out.given(3, u64::from(more));
-                    out.given(4, count);
-                });
-                return Ok(share);
-            }
-            Body::Put(None) => {}
-            Body::Put(Some(at)) => {
-                let (record, _share) = api.member.record(at).await?;
-                let row = convert::key_value_at(record.as_record());
-                let bytes = row_bytes(2, row);
-                if bytes <= self.whole_bytes.min(WHOLE_BYTES) {
-                    self.write(|out| out.nested(2, &|out| row.put_fields(out)));
-                } else {
-                    self.pieces.push(Piece::Row(2, at));
-                    self.bytes += bytes;
-                }
-            }
-            Body::Delete(delete) => {
-                self.write(|out| out.given(2, delete.deleted));
-                if let Some(prev) = &delete.prev {
-                    self.whole_bytes = self.whole_bytes.min(WHOLE_BYTES);
-                    self.rows(3, api.member.range_at(prev.clone()).await?.into()).await?;
-                }
-            }
-            Body::Txn { succeeded, parts } => {
-                self.write(|out| out.given(2, u64::from(succeeded)));
-                Box::pin(self.parts(api, parts)).await?;
-            }
-        }
-        Ok(None)
-    }
-
-    /// Appends rows, each as a field.
-    async fn rows(
-        &mut self,
-        field: u32,
-        mut reader: Box<RangeReader>,
-    ) -> Result<(RangeDone, Option<Share>), Fault> {
-        let (mut bytes, mut is_first) = (0, true);
-        loop {
-            let slice = reader.next().await?;
-            let rows = || slice.rows.iter().map(convert::key_value_at);
-            bytes += rows().map(|row| row_bytes(field, row)).sum::<usize>();
-            match slice.end {
-                Some(done) if is_first && bytes <= self.whole_bytes => {
-                    self.write(|out| rows().for_each(|row| out.nested(field, &|out| row.put_fields(out))));
-                    return Ok((done, reader.take_share()));
-                }
-                Some(done) => {
-                    drop(reader.take_share());
-                    self.pieces.push(Piece::Rows(field, reader));
-                    self.bytes += bytes;
-                    return Ok((done, None));
-                }
-                None => is_first = false,
-            }
-        }
-    }
-
-    /// Appends the responses of a transaction. They nest as deep as the request, which the store limits.
-    async fn parts(&mut self, api: &Api, parts: &[TxnPart]) -> Result<(), Fault> {
-        for part in parts {
-            let (header, body) = Body::of_part(api, part).await?;
-            let (mut op, mut response) = (self.inner(), self.inner().with(header));
-            let (field, _) = body.field();
-            response.body(api, body).await?;
-            op.nest(field, response);
-            self.nest(3, op);
-        }
-        Ok(())
-    }
-
     /// Sends the response. While it waits, it must not hold a resource that other requests are waiting for.
-    pub(super) async fn send(mut self, api: &Api, grpc: &mut Grpc<'_>) -> Result<(), Fault> {
+    pub(super) async fn send(mut self, api: &Api, grpc: &mut Grpc<'_>) -> HandlerResult {
         if let Some(Piece::Bytes(begun)) = self.pieces.first_mut() {
             Grpc::announce(begun, self.bytes);
         }
@@ -198,6 +117,74 @@ impl Plan {
             }
         }
         Ok(grpc.part(out.out).await?)
+    }
+}
+
+impl Encoder for Plan {
+    type Parent = Plan;
+
+    fn scalar(&mut self, Field(field, _): Field, value: impl Value + Into<u64>) {
+        self.write(|out| out.given(field, value.into()));
+    }
+
+    async fn rows(
+        &mut self,
+        Field(field, _): Field,
+        mut reader: Box<RangeReader>,
+    ) -> HandlerResult<RangeDone> {
+        let (mut bytes, mut is_first) = (0, true);
+        loop {
+            let slice = reader.next().await?;
+            let rows = || slice.rows.iter().map(convert::key_value_at);
+            bytes += rows().map(|row| row_bytes(field, row)).sum::<usize>();
+            match slice.end {
+                Some(done) if is_first && bytes <= self.whole_bytes => {
+                    self.write(|out| rows().for_each(|row| out.nested(field, &|out| row.put_fields(out))));
+                    self.share = reader.take_share();
+                    return Ok(done);
+                }
+                Some(done) => {
+                    drop(reader.take_share());
+                    self.pieces.push(Piece::Rows(field, reader));
+                    self.bytes += bytes;
+                    return Ok(done);
+                }
+                None => is_first = false,
+            }
+        }
+    }
+
+    async fn prev_row(&mut self, api: &Api, Field(field, _): Field, at: KeyRev) -> HandlerResult {
+        let (record, _share) = api.member.record(at).await?;
+        let row = convert::key_value_at(record.as_record());
+        let bytes = row_bytes(field, row);
+        if bytes <= self.whole_bytes.min(WHOLE_BYTES) {
+            self.write(|out| out.nested(field, &|out| row.put_fields(out)));
+        } else {
+            self.pieces.push(Piece::Row(field, at));
+            self.bytes += bytes;
+        }
+        Ok(())
+    }
+
+    async fn prev_rows(&mut self, api: &Api, field: Field, range: &RangeAt) -> HandlerResult {
+        self.whole_bytes = self.whole_bytes.min(WHOLE_BYTES);
+        self.rows(field, api.member.range_at(range.clone()).await?.into()).await?;
+        self.share = None;
+        Ok(())
+    }
+
+    fn begin_op(&mut self, _: bool, _: Field, header: rpc::ResponseHeader) -> Plan {
+        std::mem::replace(self, self.inner().with(header))
+    }
+
+    async fn end_op(&mut self, parent: Plan, Field(field, _): Field) -> HandlerResult {
+        const RESPONSES: u32 = 3;
+        let response = std::mem::replace(self, parent);
+        let mut op = self.inner();
+        op.nest(field, response);
+        self.nest(RESPONSES, op);
+        Ok(())
     }
 }
 

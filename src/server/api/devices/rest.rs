@@ -1,0 +1,123 @@
+//! `/devices`: the lamps, buttons and sensors of all boards, as JSON.
+//!
+//! | request | effect |
+//! |---|---|
+//! | `GET /devices` | lists all devices and boards; without a quorum, other boards show their last known states |
+//! | `GET /devices/kitchen/lamp` | returns one device |
+//! | `PUT /devices/kitchen/lamp` with `on`, `off`, `40%`, `toggle`, `press`, `input pull-up` | responds when done |
+//! | `PUT /devices/garage/door` with `pulse` | triggers a momentary output |
+//! | `PUT` with `on for 10min`, or with `on` and `?for=10min` | switches on, and off again after that time |
+//! | `PUT` with `?when=back` | an offline board executes the command when it is back online |
+//! | `DELETE /devices/kitchen/lamp` | withdraws a pending command |
+//!
+//! "Done" means that the device has executed the command.
+//!
+//! Clients that cannot send a body can use `?command=on` instead.
+
+use serde_json::json;
+use solder_base::input;
+use solder_control::device::{DeviceName, Overview};
+use solder_edge::devices::{Command, When, find, sensor_names};
+
+use super::{
+    Api, Caller, Code, Exchange, Fault, HandlerResult, Refusal, client, overview, parse_command,
+    send_command, withdraw, wrong,
+};
+use crate::{
+    api::{
+        forms::{
+            query, refuse,
+            text::{self, send_json},
+        },
+        key_rules::COMMAND_BYTES_MAX,
+    },
+    http::{BodyError, Closed},
+};
+
+const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
+
+/// Handles a request. `path` is what follows `/devices`, still percent-encoded.
+pub(crate) async fn handle(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    let name = path.trim_matches('/');
+    let result = match exchange.method() {
+        "GET" | "HEAD" => read(api, caller, name, exchange).await,
+        "PUT" | "POST" if !name.is_empty() => change(api, caller, name, exchange).await,
+        "DELETE" if !name.is_empty() => cancel(api, caller, name, exchange).await,
+        _ => return text::method_not_allowed(exchange, ALLOW).await,
+    };
+    match result {
+        Err(Fault::Refused(refusal)) => refuse(exchange, &api.explain(refusal)).await,
+        Ok(()) => Ok(()),
+        Err(Fault::Closed) => Err(Closed),
+    }
+}
+
+async fn read(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+    query::strict(exchange.query(), &[])?;
+    let mut overview = overview(api, caller, true).await?;
+    let text = match name {
+        "" => {
+            // A 1-Wire sensor may have been connected since the start.
+            if let Some(own) = overview.boards.get_mut(&api.member.name()) {
+                own.sensors = smol::unblock(sensor_names).await;
+            }
+            serde_json::to_string(&overview)
+        }
+        name => {
+            let device = found(name, &overview)?;
+            let state = overview.devices.get(&device.to_string());
+            let state =
+                state.ok_or_else(|| Refusal::told(Code::NotFound, format!("{device} is a free line")))?;
+            serde_json::to_string(state)
+        }
+    };
+    send_json(exchange, text.expect("texts and numbers")).await
+}
+
+async fn change(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let query = query::strict(exchange.query(), &["command", "for", "when", "as"])?;
+    let text = match query.first("command") {
+        Some(text) => text.to_owned(),
+        None => match exchange.body(COMMAND_BYTES_MAX).await {
+            Ok(body) => String::from_utf8_lossy(&body).into_owned(),
+            Err(BodyError::Closed) => return Err(Fault::Closed),
+            Err(error) => return Err(wrong(error.to_string()).into()),
+        },
+    };
+    let text = query.first("for").map_or(text.clone(), |time| format!("{} for {time}", input::bare(&text)));
+    let when = match query.first("when") {
+        None | Some("now") => When::Now,
+        Some("back") => When::Back,
+        Some(other) => return Err(wrong(format!("when={other} is neither now nor back")).into()),
+    };
+    let overview = overview(api, caller, false).await?;
+    let device = found(name, &overview)?;
+    let client_name = query.first("as").filter(|_| matches!(caller, Caller::Open));
+    let by = client(api, caller, exchange, client_name.unwrap_or("a client"));
+    let command = parse_command(&text).map_err(wrong)?;
+    let done = send_command(api, caller, &device, &command, &by, when).await?;
+    let is_momentary = overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
+    let is_pulse = is_momentary && !matches!(command, Command::Act(action) if !action.level().is_on());
+    let answer = json!({
+        "device": device.to_string(), "state": done.state, "shared": done.is_shared, "quorum": api.member.is_current(),
+        "pulsed": is_pulse, "notes": overview.notes,
+    });
+    send_json(exchange, answer).await
+}
+
+async fn cancel(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+    query::strict(exchange.query(), &[])?;
+    let device = found(name, &overview(api, caller, false).await?)?;
+    withdraw(api, caller, &device).await?;
+    send_json(exchange, json!({ "device": device.to_string() })).await
+}
+
+fn found(name: &str, overview: &Overview) -> Result<DeviceName, Refusal> {
+    let name = crate::http::decode_path(name).map_err(|_| Refusal::ESCAPE)?;
+    find(&String::from_utf8_lossy(&name), overview).map_err(|error| Refusal::told(Code::NotFound, error))
+}

@@ -1,0 +1,173 @@
+//! Devices in the web UI: commands, the validation of automations, and the `devices` events of its event stream.
+
+use serde_json::{Value, json};
+use solder_control::device::{Automation, Changed, DeviceName, House, ListedLine, Part};
+use solder_edge::devices::{Follower, When};
+
+use super::{
+    Api, Caller, Exchange, Fault, HandlerResult, Readable, Refusal, client, device_json, overview,
+    parse_command, send_command, view, withdraw, wrong,
+};
+use crate::api::{
+    forms::text::{self, send_json},
+    page::body,
+};
+
+/// The maximum number of devices in one event.
+const DEVICES_MAX: usize = 200;
+
+/// Handles a POST request. `path` is what follows `/page`.
+pub(crate) async fn handle_page_post(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    match path {
+        "/device" => post_command(api, caller, exchange).await,
+        "/automation" => check_automation(api, caller, exchange).await,
+        _ => Ok(text::not_found(exchange).await?),
+    }
+}
+
+/// Handles `{"board":"kitchen","name":"lamp","value":"on"}`. The value `cancel` withdraws a pending command. With
+/// `"when":"back"`, an offline board executes the command when it is back online.
+/// The response is sent when the command has been executed or has failed.
+async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let request = body(exchange).await?;
+    let [board, name, value] =
+        ["board", "name", "value"].map(|part| request[part].as_str().unwrap_or_default());
+    let device = DeviceName::exact(&format!("{board}/{name}")).ok_or_else(|| wrong("that is no device"))?;
+    let when = if request["when"] == "back" { When::Back } else { When::Now };
+    let done = match value {
+        "cancel" => withdraw(api, caller, &device).await,
+        value => {
+            let by = client(api, caller, exchange, "the page");
+            send_command(api, caller, &device, &parse_command(value).map_err(wrong)?, &by, when)
+                .await
+                .map(drop)
+        }
+    };
+    match done {
+        // The web UI receives the new state through its event stream, as for any other device.
+        Ok(()) => send_json(exchange, json!({})).await,
+        Err(Fault::Refused(refusal)) => {
+            send_json(exchange, json!({ "error": api.explain(refusal).text() })).await
+        }
+        Err(fault) => Err(fault),
+    }
+}
+
+/// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and returns the value in its normal form.
+async fn check_automation(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let request = body(exchange).await?;
+    let [output, source, value] =
+        ["output", "source", "value"].map(|part| request[part].as_str().unwrap_or_default());
+    let (output, part) =
+        (DeviceName::exact(output).ok_or_else(|| wrong("that is no device"))?, Part::of_source(source));
+    let automation = Automation::parse(&part, value).map_err(wrong)?;
+    api.check_value(caller, &output.key(&part), value.as_bytes()).await?;
+    overview(api, caller, false).await?.check(&output, &part, &automation).map_err(wrong)?;
+    send_json(exchange, json!({ "value": automation.to_string() })).await
+}
+
+/// A server-sent event: its name and its JSON data.
+type Event = (&'static str, String);
+
+/// Produces the device events for one web UI. It is idle until it is started.
+#[derive(Default)]
+pub(crate) struct Feed(Option<(Follower, Readable)>);
+
+impl Feed {
+    /// Starts to follow the devices. Returns the events that list all of them, or a `denied` event.
+    pub(crate) async fn start(&mut self, api: &Api, caller: &Caller) -> Result<Vec<Event>, Refusal> {
+        let denied =
+            |error: Refusal| ("denied", json!({ "show": "devices", "why": error.text() }).to_string());
+        let readable = match Readable::of(api, caller).await {
+            Ok(readable) => readable,
+            Err(refusal) => return Ok(vec![denied(refusal)]),
+        };
+        let mut follower = view(api)?.follow();
+        let all = follower.loaded().await;
+        Ok(events(api, self.0.insert((follower, readable)), &all, true))
+    }
+
+    /// Waits for a change. Cancel-safe.
+    pub(crate) async fn changed(&mut self) -> Changed {
+        match &mut self.0 {
+            Some((follower, _)) => follower.changed().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Returns the events for `changed` and for all changes since.
+    pub(crate) fn drain(&self, api: &Api, mut changed: Changed) -> Vec<Event> {
+        let Some(source) = &self.0 else { return Vec::new() };
+        changed.add(source.0.take());
+        events(api, source, &changed, false)
+    }
+}
+
+/// Encodes the changed boards and devices that the client may read. There is always at least one event.
+fn events(
+    api: &Api,
+    (follower, readable): &(Follower, Readable),
+    changed: &Changed,
+    is_all: bool,
+) -> Vec<Event> {
+    let mut items: Vec<Value> = Vec::new();
+    if let Some(house) = follower.house() {
+        let boards = changed.boards.iter().filter(|board| readable.has(api, board));
+        items.extend(boards.map(|board| lines(board, &house)));
+        let devices = changed.devices.iter().filter(|device| readable.has(api, &device.to_string()));
+        items.extend(devices.map(|device| device_json(device, &house)));
+    }
+    let (mut rest, mut events) = (&*items, Vec::new());
+    while events.is_empty() || !rest.is_empty() {
+        let (part, later) = rest.split_at(rest.len().min(DEVICES_MAX));
+        let data = json!({ "all": is_all && events.is_empty(), "more": !later.is_empty(), "items": part });
+        events.push(("devices", data.to_string()));
+        rest = later;
+    }
+    events
+}
+
+/// Lists a board's simulated GPIO lines. The web UI needs only those: it can press them, and use the free ones.
+fn lines(board: &str, house: &House) -> Value {
+    let list = house.boards().find(|(name, _)| *name == board).and_then(|(_, list)| list);
+    let lines = list.map(|list| &*list.lines).unwrap_or_default();
+    let simulated = lines.iter().filter(|line| line.place.starts_with("simulated:"));
+    let (free, used): (Vec<_>, Vec<_>) = simulated.partition(|line| line.user.is_empty());
+    let names = |lines: Vec<&ListedLine>| Vec::from_iter(lines.into_iter().map(|line| line.name.clone()));
+    json!({ "board": board, "lines": { "used": names(used), "free": names(free) } })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn simulated_lines() {
+        use solder_control::device::{BoardList, House, ListedLine};
+        let line = |name: &str, place: &str, user: &str| ListedLine {
+            name: name.into(),
+            place: place.into(),
+            user: user.into(),
+            ..ListedLine::default()
+        };
+        let lines = vec![
+            line("GPIO5", "simulated:5", ""),
+            line("GPIO6", "simulated:6", "x"),
+            line("GPIO7", "pinctrl-bcm2711:7", ""),
+        ];
+        let mut house = House::new(None);
+        house.hear_list("hall", Some(BoardList { lines, ..BoardList::default() }));
+        assert_eq!(
+            lines_text("hall", &house),
+            r#"{"board":"hall","lines":{"free":["GPIO5"],"used":["GPIO6"]}}"#
+        );
+        assert_eq!(lines_text("attic", &house), r#"{"board":"attic","lines":{"free":[],"used":[]}}"#);
+    }
+
+    fn lines_text(board: &str, house: &solder_control::device::House) -> String {
+        super::lines(board, house).to_string()
+    }
+}

@@ -1,0 +1,58 @@
+//! Replaces the `devices` module in builds without the `gpio` feature. It has no devices, and its paths do not exist.
+
+use serde_json::Value;
+use solder_control::device::Changed;
+
+use super::{Api, Caller, Closed, Exchange, Refusal, forms::HandlerResult, monitoring::metrics::Page, text};
+
+pub(super) enum View {}
+
+pub(super) async fn handle(_: &Api, _: &Caller, _: &str, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+    text::not_found(exchange).await
+}
+
+pub(super) async fn handle_page_post(
+    _: &Api,
+    _: &Caller,
+    _: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    Ok(text::not_found(exchange).await?)
+}
+
+pub(super) async fn handle_history(_: &Api, _: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    Ok(text::not_found(exchange).await?)
+}
+
+pub(crate) async fn put_without_quorum(
+    _: &Api,
+    _: &Caller,
+    _: &[u8],
+    _: &[u8],
+    _: &mut Exchange<'_>,
+) -> HandlerResult<bool> {
+    Ok(false)
+}
+
+pub(super) async fn list_json(_: &Api, _: &Caller) -> Value {
+    Value::Null
+}
+
+pub(super) async fn write_metrics(_: &Api, _: &Caller, _: &mut Page) {}
+
+#[derive(Default)]
+pub(super) struct Feed {}
+
+impl Feed {
+    pub(super) async fn start(&self, _: &Api, _: &Caller) -> Result<Vec<(&'static str, String)>, Refusal> {
+        Ok(Vec::new())
+    }
+
+    pub(super) async fn changed(&self) -> Changed {
+        std::future::pending().await
+    }
+
+    pub(super) fn drain(&self, _: &Api, _: Changed) -> Vec<(&'static str, String)> {
+        Vec::new()
+    }
+}
