@@ -1,13 +1,16 @@
-//! The command-line interface: parses arguments, runs the command and prints the result. Each command group has its own
-//! module.
+//! Solder's command line: parses the arguments, runs the command and prints the result. This crate is internal.
+//!
+//! - `commands` has one module for each command, grouped by subject.
+//! - `output` formats responses, and writes to standard output and standard error.
+//! - `support` has the code that commands share, such as the client session, prompts and systemd.
 //!
 //! ```text
-//!   arguments --flags, clap--> Command --+--> client --> get, put, watch, .. --> Session --> print --> standard output
-//!                                        +--> wal, help, ..
+//!   arguments --clap--> Command --+--> client commands (get, put, ..) --> Session --> output
+//!                                 +--> local commands (serve, join, wal, ..)
 //! ```
 //!
 //! Results go to standard output, and an error is one line on standard error. Exit statuses follow etcdctl (see
-//! `failure`). A command line that cannot be parsed exits with 2, or with 1 in etcdctl mode, which is when the binary
+//! [`Status`]). A command line that cannot be parsed exits with 2, or with 1 in etcdctl mode, which is when the binary
 //! is invoked as `etcdctl`.
 
 #[macro_use]
@@ -22,8 +25,9 @@ use clap::{CommandFactory as _, Parser, Subcommand, error::ContextKind};
 use solder_server::config;
 
 #[cfg(feature = "gpio")]
-use self::commands::edge::{fail_safe, run_device};
+use self::commands::edge::gpio::{fail_safe, run_device};
 pub use self::commands::keys::txn::parse as parse_txn;
+// The other modules import the most common of these items from here, as in `use crate::{Output, Session, go}`.
 use self::{
     commands::{
         client,
@@ -31,19 +35,17 @@ use self::{
         server::{check_config, serve, wal},
         tools::demo,
     },
-    output::help,
-    support::{argument_file, flags, values},
-};
-// Most commands import these items from here.
-use self::{
     output::{
-        Output,
+        Output, go, help,
         print::{Answer, Format},
         say,
     },
     support::{
+        argument_file, child,
         failure::{Failure, Status},
+        flags,
         session::{Globals, Session, bytes},
+        store, values,
     },
 };
 

@@ -5,7 +5,7 @@ use std::{ffi::OsString, fs};
 
 use solder_base::input;
 
-use crate::{Failure, output::go};
+use crate::{Failure, go};
 
 /// Replaces an `@FILE` that follows the command name with the words in that file. `arguments[0]` is the program name.
 pub(crate) fn expand(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Failure> {

@@ -11,7 +11,7 @@ use async_signal::{Signal, Signals};
 use futures_lite::{StreamExt as _, future::or};
 use rustix::process::{Pid, kill_process, set_parent_process_death_signal};
 
-use crate::{Failure, output::go};
+use crate::{Failure, go};
 
 /// Spawns `command`. Returns its PID and a future that waits for it to exit. While waiting, the future sends the child
 /// SIGTERM whenever this process receives SIGTERM or SIGHUP.

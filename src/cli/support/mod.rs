@@ -3,11 +3,12 @@
 pub(crate) mod argument_file;
 pub(crate) mod backoff;
 pub(crate) mod child;
+pub(crate) mod data_dir;
 pub(crate) mod failure;
 pub(crate) mod flags;
-pub(crate) mod pasted;
-pub(crate) mod question;
-pub(crate) mod secret;
+pub(crate) mod prompt;
 pub(crate) mod session;
+pub(crate) mod store;
+pub(crate) mod trouble;
 pub(crate) mod unit;
 pub(crate) mod values;

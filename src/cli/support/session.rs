@@ -24,19 +24,16 @@ use solder_client::{
 };
 use solder_node::member::AccessUrl;
 
-use super::{
-    failure::{Failure, Status, is_unanswered},
-    values,
-};
+use super::failure::is_unanswered;
 use crate::{
+    Answer, Failure, Format, Output, Status,
     commands::cluster::{
         login::{self, Login},
         users,
     },
-    output::{
-        Output, go,
-        print::{Answer, Format, Style},
-    },
+    go,
+    output::print::Style,
+    values,
 };
 
 const HEADING: &str = "Client options";

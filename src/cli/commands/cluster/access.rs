@@ -11,7 +11,7 @@ use super::invite::about;
 use crate::{
     Answer, Failure, Output, Session,
     output::{print::Row, qr},
-    support::values,
+    values,
 };
 
 #[derive(Subcommand)]

@@ -11,12 +11,7 @@ use solder_client::rpc::{
 };
 
 use super::{member_id, targets::called};
-use crate::{
-    Answer, Failure, Output, Session,
-    output::go,
-    say,
-    support::{failure::is_unanswered, values},
-};
+use crate::{Answer, Failure, Output, Session, go, say, support::failure::is_unanswered, values};
 
 #[derive(Subcommand)]
 pub(crate) enum Alarm {

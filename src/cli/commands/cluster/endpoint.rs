@@ -15,9 +15,7 @@ use solder_node::member;
 
 use super::targets::{self, NoAnswer, Target};
 use crate::{
-    Answer, Failure, Format, Output, Session, Status,
-    output::{go, print::Health},
-    say,
+    Answer, Failure, Format, Output, Session, Status, go, output::print::Health, say,
     support::failure::is_unanswered,
 };
 

@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use solder_base::input;
 use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest, InviteStatus};
 
-use crate::{Answer, Failure, Session, output::print::Row, say, support::values};
+use crate::{Answer, Failure, Session, output::print::Row, say, values};
 
 #[derive(Args)]
 pub(crate) struct Arguments {

@@ -29,7 +29,7 @@ use solder_client::{
 };
 use solder_node::member::{AccessUrl, distinct};
 
-use crate::{Failure, Globals, Output, say, support::pasted};
+use crate::{Failure, Globals, Output, say, support::prompt};
 
 /// The maximum number of saved addresses. More would not make a command more likely to succeed.
 const BOARDS_MAX: usize = 8;
@@ -192,7 +192,7 @@ pub(crate) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure
         return forget_boards(globals);
     }
     let prompt = "URL that `solder access new` has printed on a board";
-    let given = pasted::url(arguments.url, prompt, |text| AccessUrl::parse(text).is_ok())?;
+    let given = prompt::url(arguments.url, prompt, |text| AccessUrl::parse(text).is_ok())?;
     let url = AccessUrl::parse(&given)?;
     let (list, ca) = async_io::block_on(ask(&url, globals))?;
     let login = Login::of(&url, &given).learn(&list);

@@ -11,7 +11,7 @@ use solder_client::{
 };
 
 use super::{member_id, peer_url, targets::called};
-use crate::{Answer, Failure, Format, Output, Session, output::go};
+use crate::{Answer, Failure, Format, Output, Session, go};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

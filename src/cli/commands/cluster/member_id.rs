@@ -4,7 +4,7 @@ use solder_base::input;
 use solder_client::rpc::{Member, MemberListRequest};
 
 use super::targets::called;
-use crate::{Failure, Session, output::go};
+use crate::{Failure, Session, go};
 
 /// A shorter number is more likely a name that happens to be hexadecimal.
 const ID_DIGITS_MIN: usize = 9;

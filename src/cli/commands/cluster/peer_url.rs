@@ -1,7 +1,7 @@
 //! Validates peer URLs on the client, as etcdctl does. Mirrors etcd's `types.NewURLs` and the common errors of Go's
 //! `url.Parse`.
 
-use crate::output::go;
+use crate::go;
 
 /// Errors have etcdctl's wording. Unix sockets pass, as in etcdctl, although the server rejects them.
 pub(crate) fn check(given: &str) -> Result<(), String> {

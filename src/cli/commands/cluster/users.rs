@@ -17,7 +17,8 @@ use solder_node::member::{CONSOLE, prove_console, withdraw_console};
 
 use crate::{
     Answer, Failure, Output, Session, Status,
-    support::{failure::lacks_login, secret, unit},
+    support::{failure::lacks_login, prompt, unit},
+    values,
 };
 
 #[derive(Subcommand)]
@@ -72,7 +73,7 @@ pub(crate) enum User {
 pub(crate) struct Input {
     /// 'false': read the password from standard input.
     #[arg(long, value_name = "BOOL", default_value = "true", hide_default_value = true)]
-    #[arg(value_parser = crate::support::values::switch, action = clap::ArgAction::Set)]
+    #[arg(value_parser = values::switch, action = clap::ArgAction::Set)]
     interactive: bool,
 }
 
@@ -228,8 +229,8 @@ pub(crate) async fn user(command: User, session: &Session) -> Result<(), Failure
             }
             let password = match password {
                 _ if no_password => String::new(),
-                Some(password) => secret::not_empty(password)?,
-                None => secret::new_password(&name, input.interactive)?,
+                Some(password) => prompt::not_empty(password)?,
+                None => prompt::new_password(&name, input.interactive)?,
             };
             let options = Some(UserAddOptions { no_password });
             let request = AuthUserAddRequest { name: name.clone(), password, options };
@@ -260,7 +261,7 @@ pub(crate) async fn user(command: User, session: &Session) -> Result<(), Failure
         }
         User::List => session.print(&Answer::Users(&client.users().await?)),
         User::Passwd { name, input } => {
-            let password = secret::new_password(&name, input.interactive)?;
+            let password = prompt::new_password(&name, input.interactive)?;
             let request = AuthUserChangePasswordRequest { name, password };
             let response = match client.user_change_password(&request).await {
                 Err(error)
@@ -359,7 +360,7 @@ pub(crate) fn credential(user: &str, password: Option<&str>) -> Result<String, F
     match (user.split_once(':'), password) {
         (Some(_), None) => Ok(user.to_owned()),
         (None, Some(password)) => Ok(format!("{user}:{password}")),
-        (None, None) => secret::ask("Password: ").map(|password| format!("{user}:{password}")),
+        (None, None) => prompt::ask("Password: ").map(|password| format!("{user}:{password}")),
         (Some(_), Some(_)) => Err(Failure::new(
             Status::BadArguments,
             "the password is given twice: write --user NAME with --password",

@@ -20,11 +20,8 @@ use solder_client::{
 use solder_edge::services::{Instance, Listing, SERVICES, Service, of_key, plain_name};
 
 use crate::{
-    Failure, Format, Output, Session,
-    commands::tools::store,
-    output::go,
-    say,
-    support::{child, failure::is_unanswered, unit::server_down},
+    Failure, Format, Output, Session, child, go, say, store,
+    support::{failure::is_unanswered, unit::server_down},
 };
 
 /// How long a command waits for the first check.

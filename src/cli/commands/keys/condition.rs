@@ -13,7 +13,7 @@ use solder_client::{
 };
 
 use super::lock;
-use crate::{Failure, Session, bytes, output::go};
+use crate::{Failure, Session, bytes, go};
 
 pub(crate) struct Condition {
     pub(crate) absent: bool,

@@ -13,7 +13,7 @@ use super::{
     condition::{self, Condition},
     get::range,
 };
-use crate::{Answer, Failure, Session, support::question};
+use crate::{Answer, Failure, Session, support::prompt};
 
 /// The flags of etcdctl's `del`, which `txn` also accepts.
 #[derive(Args)]
@@ -74,7 +74,7 @@ async fn ask_about_all(request: &DeleteRangeRequest, session: &Session) -> Resul
     }
     let count = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
     let count = session.client.range(&count).await?.count;
-    match question::confirms(&format!("This deletes all {count} keys of the store. Go on?")) {
+    match prompt::confirms(&format!("This deletes all {count} keys of the store. Go on?")) {
         Some(false) => Err(Failure::error("nothing was deleted")),
         _ => Ok(()),
     }

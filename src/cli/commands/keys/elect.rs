@@ -8,7 +8,7 @@ use solder_base::types::Bytes;
 use solder_client::rpc::{LeaderResponse, RangeResponse};
 
 use super::lock::{hold, stopped, with_turn};
-use crate::{Answer, Failure, Format, Output, Session, bytes, support::values};
+use crate::{Answer, Failure, Format, Output, Session, bytes, child, values};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -48,7 +48,7 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
 }
 
 async fn observe(name: &Bytes, session: &Session) -> Result<(), Failure> {
-    let mut signals = crate::support::child::stop_signals()?;
+    let mut signals = child::stop_signals()?;
     let follow = async {
         let mut leaders = session.client.leaders(name);
         loop {

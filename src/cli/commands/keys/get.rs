@@ -6,10 +6,7 @@ use clap::Args;
 use solder_base::{input, types::KeyRange};
 use solder_client::rpc::{RangeRequest, SortOrder, SortTarget};
 
-use crate::{
-    Answer, Failure, Format, Session, Status, bytes,
-    output::{go, print::Style},
-};
+use crate::{Answer, Failure, Format, Output, Session, Status, bytes, go, output::print::Style};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -72,7 +69,7 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         return Err(Failure::bad_arguments("print-value-only is only for `--write-out=simple`"));
     }
     let style = Style { value_only, ..session.style };
-    crate::output::Output::new().bytes(&style.render(&Answer::Get(&response))?);
+    Output::new().bytes(&style.render(&Answer::Get(&response))?);
     Ok(())
 }
 

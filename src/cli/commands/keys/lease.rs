@@ -7,7 +7,7 @@ use solder_client::{
     rpc::{LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest},
 };
 
-use crate::{Answer, Failure, Session, Status, output::go, say};
+use crate::{Answer, Failure, Session, Status, go, say};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

@@ -20,11 +20,7 @@ use solder_client::{
     rpc::{KeyValue, RangeResponse},
 };
 
-use crate::{
-    Answer, Failure, Format, Output, Session, Status, bytes,
-    output::go,
-    support::{child, values},
-};
+use crate::{Answer, Failure, Format, Output, Session, Status, bytes, child, go, values};
 
 #[derive(Args)]
 pub(crate) struct Arguments {

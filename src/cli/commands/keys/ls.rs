@@ -6,7 +6,7 @@ use clap::Args;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::RangeRequest;
 
-use crate::{Failure, Format, Output, Session, bytes, commands::tools::store};
+use crate::{Failure, Format, Output, Session, bytes, store};
 
 #[derive(Args)]
 pub(crate) struct Arguments {

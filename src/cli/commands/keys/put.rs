@@ -16,7 +16,7 @@ use solder_client::{
 };
 
 use super::condition::{self, Condition, HeldLock};
-use crate::{Answer, Failure, Format, Session, bytes, output::go, support::values};
+use crate::{Answer, Failure, Format, Output, Session, bytes, go, values};
 
 /// The flags of etcdctl's `put`, which `txn` also accepts.
 #[derive(Args)]
@@ -208,7 +208,7 @@ fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest
 /// `simple` prints the key; the other formats print what a `get` of it returns.
 fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> Result<(), Failure> {
     if session.style.format == Format::Simple {
-        crate::output::Output::new().bytes(&session.text(key));
+        Output::new().bytes(&session.text(key));
         return Ok(());
     }
     match response.responses.into_iter().nth(1) {

@@ -4,5 +4,3 @@ pub(crate) mod demo;
 pub(crate) mod mirror;
 pub(crate) mod queue;
 pub(crate) mod render;
-pub(crate) mod store;
-pub(crate) mod trouble;

@@ -3,7 +3,7 @@
 use solder_client::rpc::{KeyValue, ResponseHeader};
 
 use super::{Answer, is_unreached, line, role_of, rows, simple::event_name};
-use crate::output::go::{duration, quote};
+use crate::go::{duration, quote};
 
 /// Prints a line `"Name" : value` for each field.
 macro_rules! fields {

@@ -8,7 +8,7 @@ use solder_client::rpc::{
 };
 
 use super::{Answer, Health, Style, is_unreached, role_of};
-use crate::output::go;
+use crate::go;
 
 pub(super) fn text(answer: &Answer<'_>, style: &Style) -> String {
     match answer {

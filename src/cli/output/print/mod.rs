@@ -11,13 +11,10 @@ mod table;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use solder_client::rpc;
 
 pub(crate) use self::rows::Row;
-use crate::{
-    commands::cluster::targets::NoAnswer,
-    support::failure::{Failure, Status},
-};
-use solder_client::rpc;
+use crate::{Failure, Status, commands::cluster::targets::NoAnswer};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {

@@ -10,7 +10,7 @@ use solder_client::rpc::{
 use super::{Answer, Health, is_unreached, role_of};
 use crate::{
     commands::cluster::{access, invite},
-    output::go,
+    go,
 };
 
 /// The cells of a row, each with its column heading.

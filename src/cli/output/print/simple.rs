@@ -7,7 +7,7 @@ use solder_client::rpc::{
 };
 
 use super::{Answer, Style, line, rows};
-use crate::output::go;
+use crate::go;
 
 pub(super) fn print(answer: &Answer<'_>, style: &Style, out: &mut Vec<u8>) -> bool {
     match answer {

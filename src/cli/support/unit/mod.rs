@@ -1,7 +1,6 @@
 //! Queries and controls this board's `solder.service` through `systemctl`. The submodules load the service's settings,
 //! replace its data directory, and wait for it after a restart.
 
-pub(crate) mod aside;
 pub(crate) mod settings;
 pub(crate) mod waiting;
 

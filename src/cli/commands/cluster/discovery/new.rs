@@ -5,7 +5,7 @@ use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
 use solder_node::member;
 
-use crate::{Failure, Output, Session, support::values};
+use crate::{Failure, Output, Session, values};
 
 #[derive(Args)]
 pub(crate) struct New {

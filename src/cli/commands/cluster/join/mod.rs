@@ -25,13 +25,11 @@ use self::{
     waiting::{Joined, Refused},
 };
 use crate::{
-    Failure, Status, output,
+    Failure, Output, Status,
     support::{
-        pasted, question,
-        unit::{
-            Unit,
-            aside::{self, Aside},
-        },
+        data_dir::{self, Aside},
+        prompt,
+        unit::Unit,
     },
 };
 
@@ -58,7 +56,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     };
     let file = SettingsFile::open(&unit)?;
     let prompt = "URL that `solder invite` has printed on a member";
-    let url = pasted::url(given, prompt, |text| JoinUrl::parse(text).is_ok())?;
+    let url = prompt::url(given, prompt, |text| JoinUrl::parse(text).is_ok())?;
     let parsed = JoinUrl::parse(&url)?;
     if parsed.way == Way::Here {
         return Err(Failure::error(
@@ -69,7 +67,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     let mut joining = Joining { unit: &unit, settings: &settings, aside: None };
     match joining.run(arguments.fresh) {
         Ok(Joined { said, not_replaced }) => {
-            output::Output::new().line(&said);
+            Output::new().line(&said);
             if let Some(old) = joining.aside.and_then(Aside::keep) {
                 tell!(
                     "The data that this board had is in {}. Delete it once nothing in it is needed",
@@ -111,7 +109,7 @@ impl Joining<'_> {
         match waiting::restart_and_wait(self.unit, self.settings, had_data) {
             Err(Refused { why, has_data: true }) if self.aside.is_none() => {
                 let question = format!("{why}\nPut the data that this board has aside, and join without it?");
-                match question::confirms(&question) {
+                match prompt::confirms(&question) {
                     Some(true) => {
                         self.put_aside()?;
                         waiting::restart_and_wait(self.unit, self.settings, false)
@@ -131,7 +129,7 @@ impl Joining<'_> {
         self.unit.stop()?;
         let dir = &self.settings.data_dir;
         let owner = self.unit.owner(dir).ok_or("the user that the service runs as is unknown")?;
-        let aside = aside::replace(dir, owner, |new| aside::blank(new, dir));
+        let aside = data_dir::replace(dir, owner, |new| data_dir::blank(new, dir));
         self.aside = Some(aside.map_err(|failure| failure.reason())?);
         Ok(())
     }

@@ -6,11 +6,13 @@ use solder_client::{
 };
 use solder_node::join::Way;
 use solder_server::config::Settings;
-use waiting::Answer;
 
 use crate::support::{
     failure::lacks_login,
-    unit::{Unit, waiting},
+    unit::{
+        Unit,
+        waiting::{self, Answer},
+    },
 };
 
 /// The board is a member.

@@ -3,7 +3,7 @@
 use solder_base::input;
 use solder_client::client::Client;
 
-use crate::{Failure, support::question};
+use crate::{Failure, support::prompt};
 
 pub(super) struct Choice {
     /// The value of `--accesses` or the reply to the prompt. `None` if there is neither yet.
@@ -50,7 +50,7 @@ impl Choice {
 
 /// Prompts for the tokens to keep. Returns `None` if there is no terminal.
 fn ask(known: &[String]) -> Option<String> {
-    question::answer(&format!(
+    prompt::answer(&format!(
         "These accesses are known: {}. Which of them stay valid? [all, none, or names; Enter: all]",
         known.join(", ")
     ))

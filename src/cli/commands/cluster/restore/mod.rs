@@ -31,13 +31,12 @@ use solder_server::{config::Settings, run::member_options};
 use self::accesses::Choice;
 use super::snapshot::ca_copy;
 use crate::{
-    Failure, Output,
-    commands::tools::store,
+    Failure, Output, child, store,
     support::{
+        data_dir::{self, Aside},
         failure::lacks_login,
         unit::{
             Unit,
-            aside::{self, Aside},
             waiting::{self, Answer},
         },
     },
@@ -72,7 +71,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         choice.ask_early(&client)?;
     }
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
-    let _heard = crate::support::child::stop_signals();
+    let _heard = child::stop_signals();
     let mut restoring =
         Restore { file, unit: &unit, settings: &settings, looked: &looked, saved_ca, owner, aside: None };
     let done = restoring.run(&choice, &client);
@@ -162,11 +161,11 @@ impl Restore<'_> {
         }
         let (name, mut keys) = (options.name.clone(), 0);
         let has_services = dir.join(KEPT_FILE).exists();
-        let aside = aside::replace(dir, self.owner, |new| {
+        let aside = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
             member::restore(self.file, &options, how).map_err(Failure::error)?;
             keys = snapshot::count_keys(new).map_err(Failure::error)?;
-            aside::keep_services(new, dir)
+            data_dir::keep_services(new, dir)
         })?;
         self.aside = Some(aside);
         let restart = self.unit.restart()?;

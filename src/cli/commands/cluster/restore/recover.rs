@@ -22,12 +22,12 @@ use super::{
     serves, undo,
 };
 use crate::{
-    Failure, Output,
+    Failure, Output, child,
     support::{
-        child, question,
+        data_dir::{self, Aside},
+        prompt,
         unit::{
             Restart, Unit,
-            aside::{self, Aside},
             waiting::{self, Answer},
         },
     },
@@ -65,7 +65,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     check(&probe, arguments.yes)?;
     describe(&probe);
     if !arguments.yes {
-        match question::confirms("Are all other boards powered off, or lost for good?") {
+        match prompt::confirms("Are all other boards powered off, or lost for good?") {
             // A board may have come back while the user was thinking.
             Some(true) => check(&block_on(prober.probe())?, false)?,
             Some(false) => return Err(Failure::error("nothing was changed")),
@@ -150,7 +150,7 @@ fn convert(
     let dir = &settings.data_dir;
     let known = Predecessor::of(dir).map_err(Failure::error)?.map(|old| old.inherited.accesses());
     let tokens = choice.of(&known.unwrap_or_default(), true)?;
-    *backup = Some(aside::replace(dir, owner, |new| {
+    *backup = Some(data_dir::replace(dir, owner, |new| {
         copy(dir, new)
             .map_err(|error| Failure::error(format_args!("cannot copy {}: {error}", dir.display())))?;
         let options = member::Options { data_dir: new.to_owned(), ..member_options(settings) };

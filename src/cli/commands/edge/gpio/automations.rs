@@ -10,10 +10,10 @@ use solder_control::device::{
     Automation, Days, DeviceName, Gate, Gesture, IfUnknown, Overview, Part, Progress, Rule, Threshold,
     TimeOfDay, Trigger, Window, Wire,
 };
-use solder_edge::devices::device_name;
+use solder_edge::devices::{device_name, find};
 
-use super::{Failure, Format, Output, Session, find, list::of_board, tell, unknown, values};
-use crate::commands::tools::store;
+use super::{list::of_board, tell, unknown};
+use crate::{Failure, Format, Output, Session, store, values};
 
 const THRESHOLD: &str = "Thresholds";
 

@@ -2,7 +2,7 @@
 
 use solder_control::device::{DeviceName, Health, Kind, Overview, State};
 
-use super::{Failure, Format, Output, Session, say};
+use crate::{Failure, Format, Output, Session, say};
 
 pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session) -> Result<(), Failure> {
     let overview = of_board(overview, board);

@@ -1,7 +1,9 @@
 //! `solder gpio`: reads and switches the devices and GPIO lines of any board.
 
 mod automations;
+pub(crate) mod fail_safe;
 mod list;
+pub(crate) mod run_device;
 mod server;
 
 use std::time::Duration;
@@ -15,7 +17,7 @@ use self::{
     automations::{ScheduleArguments, WireArguments},
     server::Devices,
 };
-use crate::{Failure, Format, Output, Session, say, support::values};
+use crate::{Failure, Format, Output, Session, say, values};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

@@ -3,7 +3,7 @@
 use solder_base::input;
 use solder_client::rpc::{Compare, CompareOperand, CompareResult, CompareTarget};
 
-use crate::{Failure, Status, output::go};
+use crate::{Failure, Status, go};
 
 pub(super) fn parse(line: &[u8]) -> Result<Compare, Failure> {
     const RIGHT: &str =

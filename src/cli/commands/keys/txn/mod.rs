@@ -17,7 +17,7 @@ use clap::Args;
 use solder_client::rpc::TxnRequest;
 
 use self::script::Script;
-use crate::{Answer, Failure, Output, Session, Status, output::go};
+use crate::{Answer, Failure, Output, Session, Status, go};
 
 #[derive(Args)]
 pub(crate) struct Arguments {

@@ -7,7 +7,8 @@ use super::words;
 use crate::{
     Failure, Status,
     commands::keys::{del, get, put},
-    support::{flags, values},
+    support::flags,
+    values,
 };
 
 #[derive(Parser)]

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, io::BufRead};
 use solder_base::input::{self, Line, Lines};
 
 use super::words;
-use crate::support::failure::{Failure, Status};
+use crate::{Failure, Status};
 
 pub(super) struct Script<'a> {
     lines: Lines<Box<dyn BufRead + 'a>>,

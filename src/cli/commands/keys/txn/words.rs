@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt as _};
 
-use crate::output::go;
+use crate::go;
 
 /// Returns `None` for an invalid escape sequence. A quote that is never closed is ignored.
 pub(crate) fn split(line: &[u8]) -> Option<Vec<OsString>> {

@@ -13,8 +13,7 @@ use solder_base::{signal::moment, types::Bytes};
 use solder_client::rpc::{Event, WatchResponse};
 
 use crate::{
-    Failure, Status, bytes,
-    output::go,
+    Failure, Status, bytes, go,
     support::backoff::{Backoff, RERUN, chance},
 };
 

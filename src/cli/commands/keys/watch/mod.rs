@@ -18,9 +18,7 @@ use solder_client::{
 };
 
 use self::hook::{Hook, OnFailure};
-use crate::{
-    Answer, Failure, Output, Session, Status, bytes, commands::tools::store, output::go, support::values,
-};
+use crate::{Answer, Failure, Output, Session, Status, bytes, go, store, values};
 
 /// The arguments that an interactive line also accepts.
 #[derive(Args, Clone)]

@@ -22,7 +22,7 @@ use solder_client::{
 };
 
 use super::{Follower, canceled};
-use crate::{Failure, Session, commands::tools::store, support::backoff::RECONNECT};
+use crate::{Failure, Session, store, support::backoff::RECONNECT};
 
 /// The number of keys per page. This many values of the maximum size fit into a small board's memory.
 const PAGE: i64 = 8;

@@ -35,11 +35,12 @@ use self::{
     member::{Line, Member},
     place::Place,
 };
+use crate::{child, values};
 
 #[derive(Args)]
 pub(crate) struct Demo {
     /// How many members.
-    #[arg(long, default_value_t = 3, value_name = "N", value_parser = crate::support::values::whole::<u8>(1..=9))]
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = values::whole::<u8>(1..=9))]
     size: u8,
     /// Keep the data here, and go on from it the next time [default: a directory that is removed at the end].
     #[arg(long, value_name = "DIR")]
@@ -58,8 +59,7 @@ const STOP_MAX: Duration = Duration::from_secs(30);
 pub(crate) fn run(demo: Demo) -> Result<(), String> {
     let place = Place::make(demo.dir, usize::from(demo.size))?;
     // Installed before any process is started.
-    let signals =
-        crate::support::child::stop_signals().map_err(|failure| failure.line.unwrap_or_default())?;
+    let signals = child::stop_signals().map_err(|failure| failure.line.unwrap_or_default())?;
     let (says, lines) = bounded(LINES_MAX);
     let mut running = Running {
         members: Vec::new(),

@@ -17,7 +17,7 @@ use solder_client::{
     rpc::{PutRequest, RangeRequest},
 };
 
-use crate::commands::tools::store;
+use crate::store;
 
 /// The key that holds the name of the member to cut off. An empty value means no member.
 const CUT_OFF: &str = "demo/cut-off";

@@ -17,10 +17,7 @@ use super::{
     At as _, Halt, PERMISSION_DENIED, Route, Side, is_copied, keys_of,
     position::{self, Position, Sample},
 };
-use crate::{
-    commands::tools::store::{self, Cursor},
-    output::go,
-};
+use crate::{go, store};
 
 /// What to do about keys of the target that did not come from this source.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -177,7 +174,7 @@ async fn mismatch(route: &Route, position: &Position, now: &ResponseHeader) -> R
 /// Returns an error message if the target already has a key in the mirrored range.
 async fn first_key(route: &Route, revision: i64) -> Result<Option<String>, Halt> {
     let request = RangeRequest { keys_only: true, ..store::at(route.range.clone(), revision) };
-    let mut keys = Cursor::new(&route.target.client, request);
+    let mut keys = store::Cursor::new(&route.target.client, request);
     while let Some(kv) = keys.next().await.at(&route.target)? {
         if is_copied(&kv.key) {
             let (target, key) = (&route.target.name, go::quote(&kv.key));

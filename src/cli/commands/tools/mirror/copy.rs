@@ -14,10 +14,7 @@ use super::{
     position::{self, Position, Sample},
     writer::{Writer, fits_transaction},
 };
-use crate::{
-    commands::tools::store::{self, Changes, Cursor},
-    output::go,
-};
+use crate::{go, store};
 
 /// A watch that is idle for this long has probably sent all history.
 const SETTLED: Duration = Duration::from_millis(300);
@@ -36,9 +33,9 @@ pub(super) async fn compare(route: &Route, writer: &mut Writer<'_>) -> Result<()
     let known = known_until(route, &writer.position, revision).await?;
     writer.position.is_comparing = true;
     let all = store::at(range.clone(), revision);
-    let mut wanted = Cursor::new(&source.client, RangeRequest { keys_only: known > 0, ..all.clone() });
-    let mut changed = Cursor::new(&source.client, RangeRequest { min_mod_revision: known + 1, ..all });
-    let mut present = Cursor::new(&target.client, store::at(range.clone(), 0));
+    let mut wanted = store::Cursor::new(&source.client, RangeRequest { keys_only: known > 0, ..all.clone() });
+    let mut changed = store::Cursor::new(&source.client, RangeRequest { min_mod_revision: known + 1, ..all });
+    let mut present = store::Cursor::new(&target.client, store::at(range.clone(), 0));
     let mut kept = (0, None);
     loop {
         let next = wanted.next().await.at(source)?;
@@ -110,7 +107,8 @@ pub(super) async fn follow(
     if !is_readable(route, writer.position.revision).await? {
         return Ok(false);
     }
-    let opening = Changes::after(&source.client, std::slice::from_ref(range), writer.position.revision);
+    let opening =
+        store::Changes::after(&source.client, std::slice::from_ref(range), writer.position.revision);
     let mut changes = within(PROBE_EVERY, opening).await.at(source)?;
     let (mut repeats, mut held, mut wait) = (writer.position.events, Vec::new(), SETTLED);
     while until.is_none_or(|until| writer.position.revision < until) || writer.position.events > 0 {

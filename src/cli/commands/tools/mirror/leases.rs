@@ -15,7 +15,7 @@ use solder_client::{
 };
 
 use super::{At as _, Halt, PERMISSION_DENIED, Route};
-use crate::commands::tools::store;
+use crate::store;
 
 /// The gRPC status code for granting a lease that already exists.
 const FAILED_PRECONDITION: u32 = 9;

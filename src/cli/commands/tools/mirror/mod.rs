@@ -37,14 +37,13 @@ use self::{
     remote::Remote,
     writer::{Counts, Writer},
 };
-use super::{store, trouble::Trouble};
 use crate::{
-    Failure, Output, Session, bytes,
+    Failure, Output, Session, bytes, child,
     commands::keys::lock,
-    output::go,
+    go, store,
     support::{
         backoff::{Backoff, RECONNECT},
-        child,
+        trouble::Trouble,
     },
 };
 

@@ -12,7 +12,7 @@ use solder_base::types::Bytes;
 use solder_client::rpc::{KeyValue, RequestOp, TxnRequest};
 use solder_node::auth::MIRRORS;
 
-use crate::commands::tools::store;
+use crate::store;
 
 /// The limit on spans in `Position::foreign`. At this limit they are reduced to at most half. Every transaction writes
 /// the position, so it must stay small.

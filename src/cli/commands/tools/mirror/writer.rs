@@ -13,10 +13,7 @@ use super::{
     leases::Leases,
     position::{FOREIGN_MAX, Position},
 };
-use crate::{
-    commands::tools::store::{self, Cursor},
-    output::go,
-};
+use crate::{go, store};
 
 /// One operation of each transaction is reserved for the position.
 const CHANGES_MAX: usize = TXN_OPS_MAX - 1;
@@ -179,7 +176,7 @@ impl<'a> Writer<'a> {
         let request =
             RangeRequest { keys_only: true, min_mod_revision, ..store::at(self.route.range.clone(), 0) };
         let (mut keys, mut has_key) =
-            (Cursor::new(&target.client, request), vec![false; self.position.foreign.len()]);
+            (store::Cursor::new(&target.client, request), vec![false; self.position.foreign.len()]);
         while let Some(kv) = keys.next().await.at(target)? {
             if let Some(span) = self.position.foreign_span(kv.mod_revision).filter(|_| is_copied(&kv.key)) {
                 has_key[span] = true;

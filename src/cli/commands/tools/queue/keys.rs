@@ -22,7 +22,7 @@ use solder_client::{
     },
 };
 
-use crate::commands::tools::store::{self, Changes, delete, put, written_at};
+use crate::store::{self, delete, put, written_at};
 
 pub(super) const QUEUES: &str = "queues/";
 
@@ -140,7 +140,7 @@ impl Queue<'_> {
                 return Ok((job, false));
             }
             let ranges = [self.all("jobs"), self.all("taken")];
-            Changes::after(self.client, &ranges, revision).await?.next().await?;
+            store::Changes::after(self.client, &ranges, revision).await?.next().await?;
         }
     }
 

@@ -7,17 +7,15 @@ use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::RangeRequest;
 
 use super::keys::{QUEUES, Queue, TAKER_LOST, Tries, UNMOVABLE};
-use crate::{
-    Failure, Format, Output, Session,
-    commands::tools::store::{self, Cursor},
-};
+use crate::{Failure, Format, Output, Session, store};
 
 /// The number of characters shown of a job's value. `solder get` shows the whole value.
 const SHOWN_LETTERS: usize = 60;
 
 pub(super) async fn queues(session: &Session) -> Result<(), Failure> {
     let all = RangeRequest { keys_only: true, ..store::at(KeyRange::prefix(QUEUES.as_bytes()), 0) };
-    let (mut keys, mut counts) = (Cursor::new(&session.client, all), BTreeMap::<String, [u64; 4]>::new());
+    let (mut keys, mut counts) =
+        (store::Cursor::new(&session.client, all), BTreeMap::<String, [u64; 4]>::new());
     while let Some(kv) = keys.next().await? {
         if let [_, name, kind, _] = String::from_utf8_lossy(&kv.key).splitn(4, '/').collect::<Vec<_>>()[..]
             && let Some(column) =
@@ -37,7 +35,7 @@ pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> Result<(), Fai
     let (mut revision, mut rows) = (0, Vec::new());
     let (mut takers, mut tries) = (BTreeMap::<Bytes, String>::new(), BTreeMap::new());
     for kind in ["taken", "tries", "jobs", "failed"] {
-        let mut keys = Cursor::new(queue.client, store::at(queue.all(kind), revision));
+        let mut keys = store::Cursor::new(queue.client, store::at(queue.all(kind), revision));
         while let Some(kv) = keys.next().await? {
             let (id, text) = (queue.id(kind, &kv.key), String::from_utf8_lossy(&kv.value));
             match kind {

@@ -12,8 +12,7 @@ use solder_client::rpc::PutRequest;
 use solder_node::member::draw;
 
 use self::keys::{Name, Queue};
-use super::store::{self, Cursor};
-use crate::{Failure, Session, bytes, commands::keys::put, say};
+use crate::{Failure, Session, bytes, commands::keys::put, say, store};
 
 /// Limits the size of a job. The transaction that moves a failed job must fit in one request, with its other keys.
 const JOB_BYTES_MAX: usize = 1 << 20;
@@ -77,7 +76,7 @@ async fn retry(queue: &Queue<'_>, id: Option<String>) -> Result<(), Failure> {
         let range = id
             .as_ref()
             .map_or_else(|| queue.all(kind), |id| KeyRange::single(queue.key(kind, id.as_bytes())));
-        let mut keys = Cursor::new(queue.client, store::at(range, 0));
+        let mut keys = store::Cursor::new(queue.client, store::at(range, 0));
         while let Some(kv) = keys.next().await? {
             count += usize::from(if kind == "failed" {
                 queue.retry(kv).await?

@@ -27,12 +27,7 @@ use solder_base::{
 use solder_client::client::{ClientError, Turn};
 
 use super::keys::{Job, Name, QUEUES, Queue, TAKER_LOST};
-use crate::{
-    Failure, Output, Session,
-    commands::tools::store,
-    output::go,
-    support::{backoff::RECONNECT, child, values},
-};
+use crate::{Failure, Output, Session, child, go, store, support::backoff::RECONNECT, values};
 
 /// Linux limits an environment variable, including its name, to 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 100_000;

@@ -30,7 +30,7 @@ use rustix::fs::{FlockOperation, flock};
 use solder_base::system;
 
 use super::{Commands, quote, shell};
-use crate::output::go;
+use crate::go;
 
 const LOCK_POLL: Duration = Duration::from_millis(50);
 

@@ -15,7 +15,7 @@ use super::{
     missing::MissingKeys,
     reader::Reader,
 };
-use crate::output::go;
+use crate::go;
 
 /// The state that the functions of one template share.
 #[derive(Clone)]

@@ -35,16 +35,13 @@ use solder_base::signal::{moment, returning};
 use solder_client::client::Client;
 
 use self::{file::Target, reader::Reads, template::Rendered};
-use super::{
-    store::{self, Changes},
-    trouble::Trouble,
-};
 use crate::{
-    Failure, Output, Session,
+    Failure, Output, Session, child, store,
     support::{
         backoff::{Backoff, RECONNECT, RERUN, chance},
-        child, values,
+        trouble::Trouble,
     },
+    values,
 };
 
 /// Debounce time. Changes that are closer together than this are combined, for at most `COLLECTED_MAX`.
@@ -231,7 +228,7 @@ async fn keys_changed(client: &Client, reads: &Reads) -> bool {
     if reads.ranges.is_empty() {
         return pending().await;
     }
-    if let Ok(mut changes) = Changes::after(client, &reads.ranges, reads.revision).await
+    if let Ok(mut changes) = store::Changes::after(client, &reads.ranges, reads.revision).await
         && changes.next().await.is_ok()
     {
         let last = Instant::now() + COLLECTED_MAX;

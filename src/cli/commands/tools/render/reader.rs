@@ -10,10 +10,7 @@ use solder_client::{
     rpc::MemberListRequest,
 };
 
-use crate::{
-    commands::tools::store::{self, Cursor},
-    output::go,
-};
+use crate::{go, store};
 
 /// Limits the data that a template reads. All of it is in memory at once, along with the output.
 const BYTES_MAX: usize = 16 << 20;
@@ -125,7 +122,7 @@ impl Reader {
             ));
         }
         let name = go::quote(&range.key);
-        let mut cursor = Cursor::new(&self.client, store::at(range.clone(), self.reads.revision));
+        let mut cursor = store::Cursor::new(&self.client, store::at(range.clone(), self.reads.revision));
         while let Some(kv) = block_on(cursor.next()).map_err(|error| self.reads.failed(&name, error))? {
             self.bytes += kv.key.len() + kv.value.len() + KEY_OVERHEAD_BYTES;
             if self.bytes > BYTES_MAX {

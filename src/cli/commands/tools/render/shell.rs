@@ -14,7 +14,7 @@ use rustix::{
 };
 use solder_base::{input::write_duration, signal::within};
 
-use crate::output::go;
+use crate::go;
 
 /// How many bytes from the end of the output an error message includes.
 const REASON_BYTES_MAX: u64 = 800;

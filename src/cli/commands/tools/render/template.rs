@@ -13,7 +13,7 @@ use super::{
     missing,
     reader::{Reader, Reads},
 };
-use crate::{Failure, output::go};
+use crate::{Failure, go};
 
 /// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on the smallest board.
 const FUEL: u64 = 5_000_000;

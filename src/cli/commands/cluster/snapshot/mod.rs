@@ -21,10 +21,7 @@ use solder_core::snapshot::{self, Content};
 use solder_node::member::{self, Inherited};
 use solder_server::{config, run::member_options};
 
-use crate::{
-    Answer, Failure, Output, Session, Status,
-    output::{go, print::Snapshot},
-};
+use crate::{Answer, Failure, Output, Session, Status, go, output::print::Snapshot};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

@@ -21,7 +21,7 @@ use solder_base::logging::utc;
 use solder_edge::services::KEPT_FILE;
 use solder_node::member;
 
-use crate::support::failure::Failure;
+use crate::Failure;
 
 /// A completed replacement of a data directory, which the caller then keeps or undoes.
 pub(crate) struct Aside {
