@@ -128,7 +128,7 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if let Some(line) = failure.line {
-                tell!("{line}");
+                errln!("{line}");
             }
             ExitCode::from(failure.status as u8)
         }

@@ -1,6 +1,6 @@
 //! Go's formats for quoted text, durations, sizes and numbers, which users of etcdctl know.
 
-use std::{fmt::Write as _, process::ExitStatus, time::Duration};
+use std::{fmt::Write as _, num::IntErrorKind, process::ExitStatus, time::Duration};
 
 pub(crate) use solder_client::client::reason;
 
@@ -149,18 +149,15 @@ pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
 }
 
 pub(crate) fn parse_uint(text: &str, radix: u32) -> Result<u64, String> {
-    let signed = text.starts_with('+');
-    let number =
-        u64::from_str_radix(text, radix).map_err(|error| complaint("ParseUint", text, error.kind()))?;
-    if signed { Err(complaint("ParseUint", text, &std::num::IntErrorKind::InvalidDigit)) } else { Ok(number) }
+    match u64::from_str_radix(text, radix) {
+        Ok(_) if text.starts_with('+') => Err(complaint("ParseUint", text, &IntErrorKind::InvalidDigit)),
+        parsed => parsed.map_err(|error| complaint("ParseUint", text, error.kind())),
+    }
 }
 
-fn complaint(function: &str, text: &str, kind: &std::num::IntErrorKind) -> String {
-    use std::num::IntErrorKind::{NegOverflow, PosOverflow};
-    let what = match kind {
-        PosOverflow | NegOverflow => "value out of range",
-        _ => "invalid syntax",
-    };
+fn complaint(function: &str, text: &str, kind: &IntErrorKind) -> String {
+    let is_overflow = matches!(kind, IntErrorKind::PosOverflow | IntErrorKind::NegOverflow);
+    let what = if is_overflow { "value out of range" } else { "invalid syntax" };
     format!("strconv.{function}: parsing {}: {what}", quote(text.as_bytes()))
 }
 

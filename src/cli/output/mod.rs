@@ -4,9 +4,14 @@
 //! clear the screen, hide lines, or inject input. So a terminal gets escapes such as `\x1b`. Pipes and files get the
 //! bytes unchanged.
 
-/// Prints a line to standard error, as `eprintln!` does.
-macro_rules! tell {
-    ($($line:tt)*) => { $crate::output::tell(format_args!($($line)*)) };
+/// Like `println!`, but writes through `Output`, which escapes control characters for a terminal.
+macro_rules! outln {
+    ($($line:tt)*) => { $crate::Output::new().line(format_args!($($line)*)) };
+}
+
+/// Like `eprintln!`, but escapes control characters for a terminal.
+macro_rules! errln {
+    ($($line:tt)*) => { $crate::output::write_stderr(format_args!($($line)*)) };
 }
 
 pub(crate) mod go;
@@ -84,7 +89,7 @@ pub(crate) fn widths(rows: &[impl AsRef<[String]>]) -> Vec<usize> {
 }
 
 /// Prints a line to standard error, and ignores write errors.
-pub(crate) fn tell(line: fmt::Arguments<'_>) {
+pub(crate) fn write_stderr(line: fmt::Arguments<'_>) {
     let mut err = io::stderr().lock();
     let line = format!("{line}\n");
     let line = if err.is_terminal() { visible(line.as_bytes()) } else { Cow::Borrowed(line.as_bytes()) };

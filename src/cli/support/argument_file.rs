@@ -17,8 +17,8 @@ pub(crate) fn expand(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Fail
     let words = fs::read(path)
         .map_err(|error| go::reason(&error))
         .and_then(|bytes| parse(&bytes, &command.to_string_lossy()));
-    let words = words
-        .map_err(|why| Failure::bad_arguments(format_args!("cannot read the arguments in {path}: {why}")))?;
+    let words =
+        words.map_err(|why| Failure::bad_arguments(format!("cannot read the arguments in {path}: {why}")))?;
     arguments.splice(2..3, words.into_iter().map(OsString::from));
     Ok(arguments)
 }

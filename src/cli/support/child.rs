@@ -20,9 +20,8 @@ pub(crate) fn start<'a>(
     signals: &'a mut Signals,
 ) -> Result<(Option<Pid>, impl Future<Output = io::Result<ExitStatus>> + use<'a>), Failure> {
     let spawned = command.spawn();
-    let mut child = spawned.map_err(|error| {
-        Failure::error(format_args!("{}: {}", command.get_program().display(), go::reason(&error)))
-    })?;
+    let mut child =
+        spawned.map_err(|error| format!("{}: {}", command.get_program().display(), go::reason(&error)))?;
     let id = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
     let waiting = smol::unblock(move || child.wait());
     let passing_on = async move {
@@ -49,6 +48,12 @@ pub(crate) fn end(id: Option<Pid>) {
 pub(crate) fn stop_signals() -> Result<Signals, Failure> {
     Signals::new([Signal::Int, Signal::Term, Signal::Hup].into_iter().filter(|signal| !is_ignored(*signal)))
         .map_err(Failure::error)
+}
+
+/// Waits for a stop signal.
+pub(crate) async fn stopped(signals: &mut Signals) -> Result<(), Failure> {
+    signals.next().await;
+    Ok(())
 }
 
 #[allow(unsafe_code)]

@@ -9,7 +9,7 @@
 //! ```
 
 use std::{
-    fs::{self, DirBuilder, File},
+    fs::{self, DirBuilder},
     io,
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown},
     path::{Path, PathBuf},
@@ -17,7 +17,7 @@ use std::{
 };
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use solder_base::logging::utc;
+use solder_base::{logging::utc, system::sync_directory};
 use solder_edge::services::KEPT_FILE;
 use solder_node::member;
 
@@ -45,7 +45,7 @@ pub(crate) fn replace(
         fs::read_dir(&dir).is_ok_and(|mut files| files.any(|file| file.is_ok_and(|file| counts(&file))));
     if is_mount_point(&dir) {
         if is_used {
-            return Err(Failure::error(format_args!(
+            return Err(Failure::error(format!(
                 "{0} is a disk of its own, so its data cannot be put aside: move the files in {0} to another place, then run this again",
                 dir.display()
             )));
@@ -92,11 +92,8 @@ impl Aside {
             return self.clear().map_err(|error| Failure::of_file(&self.dir, &error));
         };
         exchange(old, &self.dir).map_err(|error| {
-            Failure::error(format_args!(
-                "the former data is in {}, and cannot be moved back to {}: {error}",
-                old.display(),
-                self.dir.display()
-            ))
+            let (old, dir) = (old.display(), self.dir.display());
+            format!("the former data is in {old}, and cannot be moved back to {dir}: {error}")
         })?;
         // After the exchange, `old` holds the new data.
         let _ = fs::remove_dir_all(old);
@@ -167,7 +164,7 @@ fn exchange(new: &Path, dir: &Path) -> io::Result<()> {
         }
         Err(error) => return Err(error.into()),
     }
-    File::open(dir.parent().unwrap_or(Path::new("/")))?.sync_all()
+    sync_directory(dir.parent().unwrap_or(Path::new("/")))
 }
 
 fn own(path: &Path, owner: (u32, u32)) -> io::Result<()> {

@@ -8,7 +8,7 @@ use solder_base::{
 };
 use solder_client::client::ClientError;
 
-use super::unit::server_down;
+use super::{store::DEADLINE_EXCEEDED, unit::server_down};
 
 /// etcdctl's exit statuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +50,12 @@ impl Failure {
         Failure::new(Status::BadArguments, line)
     }
 
+    pub(crate) fn invalid_input(line: impl fmt::Display) -> Failure {
+        Failure::new(Status::InvalidInput, line)
+    }
+
     pub(crate) fn of_file(path: &Path, error: &io::Error) -> Failure {
-        Failure::error(format_args!("{}: {error}", path.display()))
+        Failure::error(format!("{}: {error}", path.display()))
     }
 
     /// Converts a failed request. `told` formats the error in etcdctl's wording. If the connection itself failed, the
@@ -130,11 +134,14 @@ pub(crate) fn is_unanswered(error: &ClientError) -> bool {
     }
 }
 
-/// The gRPC status code.
-const DEADLINE_EXCEEDED: u32 = 4;
-
 impl From<String> for Failure {
     fn from(line: String) -> Failure {
+        Failure::error(line)
+    }
+}
+
+impl From<&str> for Failure {
+    fn from(line: &str) -> Failure {
         Failure::error(line)
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn answer(question: &str) -> Option<String> {
     let mut terminal = File::options().read(true).write(true).open("/dev/tty").ok()?;
     terminal.write_all(format!("{question} ").as_bytes()).ok()?;
     let mut line = String::new();
-    BufReader::new(&terminal).take(ANSWER_BYTES_MAX).read_line(&mut line).ok()?;
+    BufReader::new(&terminal).take(INPUT_BYTES_MAX).read_line(&mut line).ok()?;
     Some(line.trim().to_owned())
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn url(
 /// Reads the URL from standard input. At a terminal, stops early once `is_whole` reports a complete URL.
 fn read_url(prompt: &str, is_whole: impl Fn(&str) -> bool) -> Result<String, Failure> {
     let stdin = io::stdin();
-    let failed = |error: io::Error| Failure::error(format_args!("cannot read the URL: {error}"));
+    let failed = |error: io::Error| Failure::error(format!("cannot read the URL: {error}"));
     let mut text = String::new();
     if !stdin.is_terminal() {
         stdin.lock().take(INPUT_BYTES_MAX).read_to_string(&mut text).map_err(failed)?;
@@ -121,7 +121,7 @@ fn first_line(input: impl io::BufRead) -> Result<String, Failure> {
 }
 
 fn failed(error: &dyn Display) -> Failure {
-    Failure::error(format_args!("cannot read the password: {error}"))
+    Failure::error(format!("cannot read the password: {error}"))
 }
 
 /// Turns off the terminal's echo until dropped.

@@ -31,9 +31,8 @@ use crate::{
         login::{self, Login},
         users,
     },
-    go,
     output::print::Style,
-    values,
+    store, values,
 };
 
 const HEADING: &str = "Client options";
@@ -55,7 +54,7 @@ pub(crate) struct Globals {
     tls_key: Option<PathBuf>,
     /// Accept any server: anyone in between can read and change everything.
     #[arg(long, global = true, env = "SOLDER_INSECURE_SKIP_TLS_VERIFY", help_heading = HEADING)]
-    #[arg(value_parser = values::switch)]
+    #[arg(value_parser = values::boolean)]
     insecure_skip_tls_verify: bool,
     /// Name and password of a user, or name and secret of an access. The password is asked for if it is not given.
     #[arg(long = "user", global = true, env = "SOLDER_USER", value_name = "NAME:PASSWORD", hide_env_values = true, help_heading = HEADING)]
@@ -65,34 +64,27 @@ pub(crate) struct Globals {
     #[arg(requires = "credential")]
     password: Option<String>,
     /// simple, json, table or fields.
-    #[arg(
-        short,
-        long,
-        global = true,
-        env = "SOLDER_WRITE_OUT",
-        default_value = "simple",
-        value_name = "FORMAT"
-    )]
-    #[arg(help_heading = HEADING)]
+    #[arg(short, long, global = true, env = "SOLDER_WRITE_OUT", default_value = "simple")]
+    #[arg(value_name = "FORMAT", help_heading = HEADING)]
     write_out: String,
     /// Print keys and values as hexadecimal.
-    #[arg(long, global = true, env = "SOLDER_HEX", value_parser = values::switch, help_heading = HEADING)]
+    #[arg(long, global = true, env = "SOLDER_HEX", value_parser = values::boolean, help_heading = HEADING)]
     hex: bool,
     /// Longest time for a response, without the time to connect.
     #[arg(long, global = true, env = "SOLDER_COMMAND_TIMEOUT", default_value = "5s", value_name = "TIME")]
-    #[arg(value_parser = values::some_time, help_heading = HEADING)]
+    #[arg(value_parser = values::nonzero_duration, help_heading = HEADING)]
     command_timeout: Duration,
     /// Longest time to connect to one endpoint.
     #[arg(long, global = true, env = "SOLDER_DIAL_TIMEOUT", default_value = "2s", value_name = "TIME")]
-    #[arg(value_parser = values::some_time, help_heading = HEADING)]
+    #[arg(value_parser = values::nonzero_duration, help_heading = HEADING)]
     dial_timeout: Duration,
     /// Silence after which a watch checks that the server is still there.
     #[arg(long, global = true, env = "SOLDER_KEEPALIVE_TIME", default_value = "2s", value_name = "TIME")]
-    #[arg(value_parser = values::time, help_heading = HEADING)]
+    #[arg(value_parser = values::duration, help_heading = HEADING)]
     keepalive_time: Duration,
     /// Time after which a server that does not answer this check counts as lost.
     #[arg(long, global = true, env = "SOLDER_KEEPALIVE_TIMEOUT", default_value = "6s", value_name = "TIME")]
-    #[arg(value_parser = values::time, help_heading = HEADING)]
+    #[arg(value_parser = values::duration, help_heading = HEADING)]
     keepalive_timeout: Duration,
 }
 
@@ -163,14 +155,13 @@ impl Globals {
     pub(crate) fn trust(&self) -> Result<Option<Trust>, Failure> {
         match &self.cacert {
             _ if self.insecure_skip_tls_verify => Ok(Some(Trust::Any)),
-            Some(path) => {
-                tls::certificates(path).map(|all| Some(Trust::Authorities(all))).map_err(Failure::error)
-            }
+            Some(path) => Ok(Some(Trust::Authorities(tls::certificates(path)?))),
             None => Ok(None),
         }
     }
 }
 
+/// What a client command needs to send requests and print responses.
 pub(crate) struct Session {
     /// The saved `solder login`, if the endpoints come from it.
     login: Option<Login>,
@@ -211,18 +202,14 @@ impl Session {
         if !endpoints.iter().any(Endpoint::is_tls) {
             return endpoints;
         }
-        let told = self.endpoints().iter().find_map(Endpoint::shared_security);
-        let security = match told {
-            Some(security) => Some(security),
-            None => self.client.access_own().await.ok().and_then(|own| {
-                let url = AccessUrl::parse(&own.url).ok()?;
-                login::security(&url).ok().map(Arc::new)
-            }),
-        };
-        match security {
-            Some(security) => endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect(),
-            None => endpoints,
+        let mut security = self.endpoints().iter().find_map(Endpoint::shared_security);
+        if security.is_none()
+            && let Ok(own) = self.client.access_own().await
+        {
+            security = AccessUrl::parse(&own.url).and_then(|url| login::security(&url)).ok().map(Arc::new);
         }
+        let Some(security) = security else { return endpoints };
+        endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect()
     }
 
     pub(crate) fn endpoints(&self) -> &[Endpoint] {
@@ -252,7 +239,7 @@ impl Session {
     /// this machine may itself be a board.
     pub(crate) fn tell_of_login(&self, mut failure: Failure) -> Failure {
         if let Some(line) =
-            failure.line.as_mut().filter(|line| self.login.is_some() && line.contains("cannot connect"))
+            failure.line.as_mut().filter(|line| self.has_login() && line.contains("cannot connect"))
         {
             line.push_str(" (the boards are those of `solder login`; `solder logout` forgets them, --endpoints names others)");
         }
@@ -261,7 +248,7 @@ impl Session {
 
     /// Reads a range. Without a leader, falls back to a serializable read and prints a warning.
     pub(crate) async fn range(&self, range: KeyRange, what: &str) -> Result<RangeResponse, Failure> {
-        let request = RangeRequest { key: range.key, range_end: range.range_end, ..RangeRequest::default() };
+        let request = store::at(range, 0);
         match self.client.range(&request).await {
             Err(error) if is_unanswered(&error) => {
                 let last_known = self.client.range(&RangeRequest { serializable: true, ..request }).await;
@@ -290,11 +277,10 @@ impl Session {
             Err(failure) if failure.is_unanswered => failure,
             done => return done,
         };
-        let missing = if failure.lacks_voters() { self.client.missing_voters().await } else { None };
-        let why = match missing {
-            None => self.client.why().await.or_else(|| failure.early()),
-            missing => missing,
-        };
+        let mut why = if failure.lacks_voters() { self.client.missing_voters().await } else { None };
+        if why.is_none() {
+            why = self.client.why().await.or_else(|| failure.early());
+        }
         Err(match why {
             Some(why) => failure.because(&why),
             None => failure,
@@ -304,7 +290,7 @@ impl Session {
     /// Warns that the output is only one board's view, and why.
     pub(crate) async fn tell_own_view(&self, what: &str) {
         let why = self.client.why().await.unwrap_or_else(|| "the cluster did not answer in time".to_owned());
-        tell!("Warning: these are the {what} as this board itself knows them, which may be old: {why}");
+        errln!("Warning: these are the {what} as this board itself knows them, which may be old: {why}");
     }
 
     /// Prints a response and flushes standard output.
@@ -315,8 +301,8 @@ impl Session {
 
     /// Formats a key or value as a line, in hexadecimal with `--hex`.
     pub(crate) fn text(&self, bytes: &[u8]) -> Vec<u8> {
-        let mut line = if self.style.hex { go::hex(bytes).into_bytes() } else { bytes.to_vec() };
-        line.push(b'\n');
+        let mut line = Vec::new();
+        self.style.write_line(bytes, &mut line);
         line
     }
 }
@@ -332,11 +318,9 @@ fn own_server() -> Result<Endpoint, Failure> {
         _ if is_usual => served::USUAL,
         [one] => *one,
         several => {
-            let several: Vec<String> = several.iter().map(ToString::to_string).collect();
-            return Err(Failure::bad_arguments(format_args!(
-                "several servers run on this board: name one with --endpoints: {}",
-                several.join(" or ")
-            )));
+            let several = Vec::from_iter(several.iter().map(ToString::to_string)).join(" or ");
+            let message = format!("several servers run on this board: name one with --endpoints: {several}");
+            return Err(Failure::bad_arguments(message));
         }
     };
     endpoint(address)

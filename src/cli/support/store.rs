@@ -1,5 +1,4 @@
-//! Helpers for paged reads, watches and transactions, used by commands that build on keys, such as `render`, `mirror`
-//! and `queue`.
+//! Helpers for paged reads, watches and transactions, for commands such as `render`, `mirror` and `queue`.
 
 use std::collections::VecDeque;
 
@@ -17,7 +16,9 @@ const PAGE_BYTES: usize = 256 << 10;
 const PAGE_KEYS_FIRST: i64 = 8;
 const PAGE_KEYS_MAX: i64 = 2048;
 
-/// gRPC's code for a full store, and for too many requests.
+/// gRPC status codes that `ClientError` has no constant for. `RESOURCE_EXHAUSTED` is a full store or too many requests.
+pub(crate) const DEADLINE_EXCEEDED: u32 = 4;
+pub(crate) const PERMISSION_DENIED: u32 = 7;
 pub(crate) const RESOURCE_EXHAUSTED: u32 = 8;
 
 /// A request to read `range` at `revision`, where 0 means the newest revision.
@@ -29,6 +30,11 @@ pub(crate) fn at(range: KeyRange, revision: i64) -> RangeRequest {
 pub(crate) fn watch(range: KeyRange, start_revision: i64) -> WatchCreateRequest {
     let KeyRange { key, range_end } = range;
     WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() }
+}
+
+/// Appends a `/` to a prefix, unless the prefix is empty or already ends with one.
+pub(crate) fn directory(prefix: &[u8]) -> Vec<u8> {
+    if prefix.is_empty() || prefix.ends_with(b"/") { prefix.to_vec() } else { [prefix, b"/"].concat() }
 }
 
 pub(crate) fn revision_of(header: &Option<ResponseHeader>) -> i64 {
@@ -43,8 +49,17 @@ pub(crate) async fn get(
     Ok(client.range(&at(KeyRange::single(key.clone()), revision)).await?.kvs.pop())
 }
 
+/// Grants a lease, and returns its ID.
+pub(crate) async fn grant(client: &Client, ttl_s: i64) -> Result<i64, ClientError> {
+    Ok(client.lease_grant(&rpc::LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?.id)
+}
+
+pub(crate) fn put_request(key: impl Into<Bytes>, value: impl Into<Bytes>) -> PutRequest {
+    PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
+}
+
 pub(crate) fn put(key: Bytes, value: impl Into<Bytes>, lease: i64) -> RequestOp {
-    RequestOp::Put(PutRequest { key, value: value.into(), lease, ..PutRequest::default() })
+    RequestOp::Put(PutRequest { lease, ..put_request(key, value) })
 }
 
 pub(crate) fn delete(key: Bytes) -> RequestOp {
@@ -62,7 +77,6 @@ pub(crate) fn has_code(error: &ClientError, wanted: u32) -> bool {
 
 /// Whether a retry can succeed, on another member or at a newer revision.
 pub(crate) fn may_pass(error: &ClientError) -> bool {
-    const DEADLINE_EXCEEDED: u32 = 4;
     error.is_transient() || has_code(error, ClientError::OUT_OF_RANGE) || has_code(error, DEADLINE_EXCEEDED)
 }
 

@@ -14,9 +14,11 @@ use solder_base::{
 };
 use solder_client::{
     client::{Client, ClientError},
-    rpc::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest},
+    rpc::{LeaseRevokeRequest, PutRequest},
 };
 use solder_edge::services::TROUBLES;
+
+use crate::store;
 
 const TTL_S: i64 = 20;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -38,7 +40,7 @@ impl Trouble {
     /// Reports a problem. Does nothing if `reason` is already the current problem.
     pub(crate) fn set(&self, reason: String) {
         if self.reason.borrow().as_ref() != Some(&reason) {
-            tell!("Error: {reason}");
+            errln!("Error: {reason}");
             self.reason.replace(Some(reason));
             self.changed.raise();
         }
@@ -58,10 +60,8 @@ impl Trouble {
                 Err(error) if error.is_transient() => drop(Timer::after(RETRY_AFTER).await),
                 Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) if lease.take().is_some() => {}
                 Err(error) => {
-                    tell!(
-                        "Warning: `solder status` does not show this: cannot write {}: {error}",
-                        self.key.escape_ascii()
-                    );
+                    let key = self.key.escape_ascii();
+                    errln!("Warning: `solder status` does not show this: cannot write {key}: {error}");
                     self.changed.raised().await;
                 }
             }
@@ -79,10 +79,10 @@ impl Trouble {
         };
         let id = match *lease {
             Some(id) => id,
-            None => *lease.insert(client.lease_grant(&LeaseGrantRequest { ttl: TTL_S, id: 0 }).await?.id),
+            None => *lease.insert(store::grant(client, TTL_S).await?),
         };
-        let (key, value) = (self.key.clone(), reason.into_bytes().into());
-        client.put(&PutRequest { key, value, lease: id, ..PutRequest::default() }).await?;
+        let put = store::put_request(self.key.clone(), reason.into_bytes());
+        client.put(&PutRequest { lease: id, ..put }).await?;
         let expired = async {
             let mut keep_alive = client.keep_alive(id);
             while keep_alive.next().await?.is_some() {}

@@ -16,24 +16,24 @@ use clap::{
 use solder_base::input;
 
 /// A number without a unit is in seconds.
-pub(crate) fn time(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     input::duration(text, input::SECOND)
 }
 
 /// A duration that is not zero.
-pub(crate) fn some_time(text: &str) -> Result<Duration, String> {
-    match time(text)? {
+pub(crate) fn nonzero_duration(text: &str) -> Result<Duration, String> {
+    match duration(text)? {
         Duration::ZERO => Err("it is no time at all: write for example 10s, 5min or 1 day".to_owned()),
         time => Ok(time),
     }
 }
 
-pub(crate) fn switch(text: &str) -> Result<bool, String> {
+pub(crate) fn boolean(text: &str) -> Result<bool, String> {
     input::switch(text).ok_or_else(|| "it is neither true nor false".to_owned())
 }
 
 /// A whole number of a type that `range` fits into.
-pub(crate) fn whole<T: TryFrom<i64>>(
+pub(crate) fn integer<T: TryFrom<i64>>(
     range: RangeInclusive<i64>,
 ) -> impl Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static {
     move |text| {
@@ -51,7 +51,7 @@ pub(crate) fn read_as_settings(command: Command) -> Command {
         |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(Resettable::Reset) } else { arg };
     let reader = |arg: Arg| match arg.get_value_parser().type_id() {
         kind if kind == TypeId::of::<PathBuf>() => arg.value_parser(OsStringValueParser::new().try_map(path)),
-        kind if kind == TypeId::of::<i64>() => arg.value_parser(whole::<i64>(i64::MIN..=i64::MAX)),
+        kind if kind == TypeId::of::<i64>() => arg.value_parser(integer::<i64>(i64::MIN..=i64::MAX)),
         _ => arg,
     };
     command.mut_args(variable).mut_args(reader).mut_subcommands(read_as_settings)

@@ -9,7 +9,7 @@ use solder_client::rpc::{AccessEndRequest, AccessEndResponse, AccessNewRequest, 
 
 use super::invite::about;
 use crate::{
-    Answer, Failure, Output, Session,
+    Answer, Failure, Session,
     output::{print::Row, qr},
     values,
 };
@@ -27,7 +27,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "KEY")]
         prefix: Option<String>,
         /// How long the access lasts; 0: until it is revoked.
-        #[arg(long, value_name = "DURATION", default_value = "0", value_parser = values::time)]
+        #[arg(long, value_name = "DURATION", default_value = "0", value_parser = values::duration)]
         ttl: Duration,
     },
     /// List the accesses, without their secrets.
@@ -60,14 +60,10 @@ pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failu
         Command::Revoke { name, wires } => {
             let request = AccessEndRequest { name: name.clone(), wires };
             let revoked = session.client.access_end(&request).await?;
-            let mut output = Output::new();
-            output.line(format_args!("access {name} revoked"));
-            if wires {
-                for WireEnds { input, output: lamp } in &revoked.wires {
-                    output.line(format_args!("{input} no longer switches {lamp}"));
-                }
+            outln!("access {name} revoked");
+            for WireEnds { input, output } in revoked.wires.iter().filter(|_| wires) {
+                outln!("{input} no longer switches {output}");
             }
-            drop(output);
             advise_after(&revoked, wires);
         }
     }
@@ -81,12 +77,12 @@ fn advise(name: &str, page: &str) {
         let code = if std::io::stderr().is_terminal() { qr::code(page) } else { None };
         let scan = if code.is_some() { "scan this code, or " } else { "" };
         eprint!("{}", code.map_or_else(String::new, |code| format!("\n{code}\n")));
-        tell!(
+        errln!(
             "on a phone: {scan}open {page}\n  It works once, for 10 minutes. The browser warns of an unknown certificate \
              the first time: go on to the page"
         );
     }
-    tell!(
+    errln!(
         "on a laptop: run `solder login` and paste the URL that begins with https:// and has /access/. It holds the secret, which is \
          shown only now\nto end the access, run\n  solder access revoke {name}"
     );
@@ -97,14 +93,14 @@ fn advise_after(revoked: &AccessEndResponse, are_wires_removed: bool) {
     if !are_wires_removed && !revoked.wires.is_empty() {
         let wires = revoked.wires.iter();
         let wires: Vec<String> = wires.map(|wire| format!("  {} {}", wire.input, wire.output)).collect();
-        tell!(
+        errln!(
             "these wires switch outputs that the access could command, and go on working:\n{}\nif one should not, run\n  solder gpio \
              wire INPUT OUTPUT --remove",
             wires.join("\n")
         );
     }
     if !revoked.unaware.is_empty() {
-        tell!(
+        errln!(
             "Warning: these boards are offline or out of date, and accept the token until they catch up: {}",
             revoked.unaware.join(", ")
         );
@@ -113,14 +109,11 @@ fn advise_after(revoked: &AccessEndResponse, are_wires_removed: bool) {
 
 /// Formats a token as a row of `solder access list`.
 pub(crate) fn row(access: &AccessStatus) -> Row {
-    let keys = match &*String::from_utf8_lossy(&access.prefix) {
-        "" => "all keys".to_owned(),
-        prefix => prefix.to_owned(),
-    };
+    let prefix = String::from_utf8_lossy(&access.prefix);
     vec![
         ("Name", access.name.clone()),
         ("Rights", if access.read_only { "read" } else { "read and write" }.into()),
-        ("Keys", keys),
+        ("Keys", if prefix.is_empty() { "all keys".into() } else { prefix.into() }),
         ("Left", if access.ttl < 0 { "until revoked".to_owned() } else { about(access.ttl) }),
     ]
 }

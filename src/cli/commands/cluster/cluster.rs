@@ -39,16 +39,16 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     election_timeout: Option<u32>,
     /// Let the cluster choose its voters by itself, an odd number up to N; 0: operators choose them, with 'solder member promote'.
-    #[arg(long, value_name = "N", value_parser = values::whole::<u16>(0..=i64::from(limits::VOTERS_MAX)))]
+    #[arg(long, value_name = "N", value_parser = values::integer::<u16>(0..=i64::from(limits::VOTERS_MAX)))]
     voters: Option<u16>,
     /// Where the cluster chooses its voters: time after which an unreachable voter is replaced by a learner, such as 10m or 1h.
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     replace_after: Option<u32>,
     /// Most learners (members that hold the data and do not vote) that the cluster may have at one time.
-    #[arg(long, value_name = "N", value_parser = values::whole::<u32>(1..=i64::from(limits::LEARNERS_MAX)))]
+    #[arg(long, value_name = "N", value_parser = values::integer::<u32>(1..=i64::from(limits::LEARNERS_MAX)))]
     max_learners: Option<u32>,
     /// While the cluster waits for the boards that found it: wait for N boards only, and accept writes once they are there.
-    #[arg(long, value_name = "N", value_parser = values::whole::<u32>(1..=i64::from(limits::DISCOVERY_SIZE_MAX)))]
+    #[arg(long, value_name = "N", value_parser = values::integer::<u32>(1..=i64::from(limits::DISCOVERY_SIZE_MAX)))]
     size: Option<u32>,
 }
 
@@ -78,14 +78,13 @@ pub(crate) async fn alarm(command: Alarm, session: &Session) -> Result<(), Failu
 /// Returns the cluster's alarms. Without a leader, falls back to the local view of the board that responds.
 async fn alarms(session: &Session) -> Result<AlarmResponse, Failure> {
     match session.client.impatient().alarm(&AlarmRequest::default()).await {
-        Ok(response) => Ok(response),
         Err(error) if is_unanswered(&error) => {
             let Ok(status) = session.client.status().await else { return Err(error.into()) };
             session.tell_own_view("alarms").await;
             let alarms = status.errors.iter().filter_map(|error| alarm_of(error)).collect();
             Ok(AlarmResponse { header: status.header, alarms })
         }
-        Err(error) => Err(error.into()),
+        response => Ok(response?),
     }
 }
 
@@ -135,7 +134,7 @@ fn milliseconds(text: &str) -> Result<u32, String> {
 /// Parses `--replace-after` into whole seconds.
 fn seconds(text: &str) -> Result<u32, String> {
     const FITS: RangeInclusive<u32> = limits::REPLACE_AFTER_S_MIN..=limits::REPLACE_AFTER_S_MAX;
-    let seconds = values::time(text)?.as_secs();
+    let seconds = values::duration(text)?.as_secs();
     let fits = u32::try_from(seconds).ok().filter(|seconds| FITS.contains(seconds));
     fits.ok_or_else(|| format!("it can be {} s to {} days", FITS.start(), FITS.end() / 86_400))
 }
@@ -173,7 +172,7 @@ pub(crate) async fn move_leader(arguments: MoveLeader, session: &Session) -> Res
     {
         return Err(error.into());
     }
-    let failure = Failure::bad_arguments(format_args!("no leader endpoint given at [{endpoints}]{hint}"));
+    let failure = Failure::bad_arguments(format!("no leader endpoint given at [{endpoints}]{hint}"));
     // In etcdctl mode, send no further requests to diagnose the failure.
     Err(Failure { is_unanswered: !as_etcdctl, ..failure })
 }
@@ -197,7 +196,7 @@ pub(crate) async fn compaction(arguments: Compaction, session: &Session) -> Resu
         arguments.revision.ok_or_else(|| Failure::bad_arguments("compaction command needs 1 argument"))?;
     let revision = go::parse_int(input::bare(&text), 10)?;
     session.client.compact(&CompactionRequest { revision, physical: arguments.physical }).await?;
-    say(format_args!("compacted revision {revision}"))
+    say(format!("compacted revision {revision}"))
 }
 
 /// Prints the version. Scripts that invoke this binary as `etcdctl` expect etcdctl's version line.

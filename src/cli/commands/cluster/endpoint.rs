@@ -9,13 +9,13 @@ use clap::{Args, Subcommand};
 use solder_base::{signal::join_all, types::explained};
 use solder_client::{
     client::{Client, ClientError},
-    rpc::{AlarmMember, AlarmRequest, HashKVRequest, RangeRequest, ResponseHeader, conditions::FORMING},
+    rpc::{AlarmRequest, HashKVRequest, RangeRequest, ResponseHeader, conditions::FORMING},
 };
 use solder_node::member;
 
 use super::targets::{self, NoAnswer, Target};
 use crate::{
-    Answer, Failure, Format, Output, Session, Status, go, output::print::Health, say,
+    Answer, Failure, Format, Session, Status, go, output::print::Health, say, store,
     support::failure::is_unanswered,
 };
 
@@ -78,7 +78,7 @@ pub(crate) async fn defrag(arguments: Defrag, session: &Session) -> Result<(), F
         let done = defragment.await;
         failed |= done.is_err();
         match done {
-            Ok(_) => Output::new().line(format_args!("Finished defragmenting etcd member[{endpoint}]")),
+            Ok(_) => outln!("Finished defragmenting etcd member[{endpoint}]"),
             Err(why) => target.tell(format_args!("defragment etcd member[{endpoint}]"), &why),
         }
     }
@@ -88,9 +88,9 @@ pub(crate) async fn defrag(arguments: Defrag, session: &Session) -> Result<(), F
 fn defrag_offline(dir: &Path) -> Result<(), Failure> {
     let shown = dir.display();
     let done = member::defragment(dir)
-        .map_err(|error| Failure::error(format_args!("failed to defragment etcd data[{shown}] ({error})")))?;
+        .map_err(|error| format!("failed to defragment etcd data[{shown}] ({error})"))?;
     let (before, after) = (go::size(done.before.file_bytes), go::size(done.after.file_bytes));
-    say(format_args!("Finished defragmenting etcd data[{shown}]: {before} before, {after} now"))
+    say(format!("Finished defragmenting etcd data[{shown}]: {before} before, {after} now"))
 }
 
 async fn health(targets: &[Target], session: &Session) -> Result<(), Failure> {
@@ -100,25 +100,21 @@ async fn health(targets: &[Target], session: &Session) -> Result<(), Failure> {
     for Health { endpoint, trouble, .. } in all.iter().filter(|_| session.style.format == Format::Simple) {
         match trouble {
             Some(NoAnswer::Failed(error)) => {
-                tell!("{endpoint} is unhealthy: failed to commit proposal: {error}");
+                errln!("{endpoint} is unhealthy: failed to commit proposal: {error}");
             }
-            Some(NoAnswer::NotAsked(why) | NoAnswer::Down(why)) => tell!("{why}"),
+            Some(NoAnswer::NotAsked(why) | NoAnswer::Down(why)) => errln!("{why}"),
             None => {}
         }
     }
     let not_asked = all.iter().filter(|health| matches!(health.trouble, Some(NoAnswer::NotAsked(_)))).count();
     match all.iter().filter(|health| health.trouble.is_some()).count() {
         0 => Ok(()),
-        bad if bad == not_asked => Err(Failure::error(format_args!(
-            "{not_asked} of {} endpoints could not be asked from here",
-            all.len()
-        ))),
+        bad if bad == not_asked => {
+            Err(format!("{bad} of {} endpoints could not be asked from here", all.len()).into())
+        }
         _ => Err(Failure::error("unhealthy cluster")),
     }
 }
-
-/// gRPC's PERMISSION_DENIED. This response required consensus, so it counts as healthy.
-const PERMISSION_DENIED: u32 = 7;
 
 async fn check(client: Client, target: &Target) -> Health {
     let started = Instant::now();
@@ -128,10 +124,11 @@ async fn check(client: Client, target: &Target) -> Health {
     let took = started.elapsed();
     let trouble = match target.answer(&client, read, |read| &read.header).await {
         Ok(_) => match alarms(&client).await {
-            Ok(()) => founding(&client).await.map(NoAnswer::Failed),
-            Err(error) => Some(NoAnswer::Failed(error)),
+            None => founding(&client).await.map(NoAnswer::Failed),
+            error => error.map(NoAnswer::Failed),
         },
-        Err(NoAnswer::Failed(ClientError::Refused { code: PERMISSION_DENIED, .. })) => None,
+        // This response required consensus, so it counts as healthy.
+        Err(NoAnswer::Failed(error)) if store::has_code(&error, store::PERMISSION_DENIED) => None,
         Err(NoAnswer::Failed(error)) => {
             let why = if is_unanswered(&error) { client.why().await } else { None };
             let told = why.map(|why| explained(&error.to_string(), &why));
@@ -149,15 +146,13 @@ async fn founding(client: &Client) -> Option<String> {
     conditions.iter().find(|condition| condition.is(FORMING)).map(ToString::to_string)
 }
 
-async fn alarms(client: &Client) -> Result<(), String> {
-    let response = client.alarm(&AlarmRequest::default()).await;
-    let response = response.map_err(|_| "Unable to fetch the alarm list".to_string())?;
-    let name = |alarm: &AlarmMember| format!("{} ", alarm.alarm.name().unwrap_or("unknown"));
-    if response.alarms.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("Active Alarm(s): {}", response.alarms.iter().map(name).collect::<String>()))
-    }
+/// Returns an error message if an alarm is active, or if the alarms cannot be listed.
+async fn alarms(client: &Client) -> Option<String> {
+    let Ok(alarms) = client.alarm(&AlarmRequest::default()).await.map(|response| response.alarms) else {
+        return Some("Unable to fetch the alarm list".to_owned());
+    };
+    let names = alarms.iter().map(|alarm| format!("{} ", alarm.alarm.name().unwrap_or("unknown")));
+    (!alarms.is_empty()).then(|| format!("Active Alarm(s): {}", names.collect::<String>()))
 }
 
 /// Queries the targets in turn and prints each failure. Returns the responses, and the last error from a request that
@@ -193,7 +188,7 @@ async fn status(targets: &[Target], session: &Session) -> Result<(), Failure> {
     let is_for_people = !session.as_etcdctl && matches!(session.style.format, Format::Simple | Format::Table);
     for (endpoint, status) in &all {
         let wear = status.wear.iter().filter(|_| is_for_people).map(|wear| &wear.text);
-        status.notes.iter().chain(wear).for_each(|note| tell!("{endpoint}: {note}"));
+        status.notes.iter().chain(wear).for_each(|note| errln!("{endpoint}: {note}"));
     }
     if all.len() == targets.len() { Ok(()) } else { Err(Failure::silent(Status::Error)) }
 }

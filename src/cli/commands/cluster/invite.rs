@@ -11,10 +11,10 @@ use crate::{Answer, Failure, Session, output::print::Row, say, values};
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// How long the URL admits boards; 0: for ever, for an image that is written to every card.
-    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = values::time)]
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = values::duration)]
     ttl: Duration,
     /// How many boards it admits; 0: any number.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = values::whole::<u32>(0..=u32::MAX.into()))]
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = values::integer::<u32>(0..=u32::MAX.into()))]
     uses: u32,
     /// Role of these boards: 'auto' becomes a voter when the cluster needs one, 'replica' holds the data and never votes.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Role::Auto)]
@@ -40,7 +40,7 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     }
     if let Some(id) = arguments.revoke.as_deref().map(id_in) {
         session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await?;
-        return say(format_args!("invitation {id} revoked"));
+        return say(format!("invitation {id} revoked"));
     }
     let request = InviteRequest {
         ttl: input::whole_seconds(arguments.ttl),
@@ -64,24 +64,24 @@ fn advise(request: &InviteRequest, response: &InviteResponse) {
         0 => "for ever".to_owned(),
         ttl => format!("for {}", in_words(ttl)),
     };
-    tell!(
+    errln!(
         "this URL admits {boards} {time}: on each, run `sudo solder join` and paste it; where Solder does not run as a service, run
   \
          solder serve --discovery '{}'",
         response.url
     );
     if !response.near_url.is_empty() {
-        tell!(
+        errln!(
             "or, in this board's network, with a URL that stays valid when addresses change\n  solder serve --discovery '{}'",
             response.near_url
         );
     }
-    tell!(
+    errln!(
         "start this board with the same --discovery from now on: it keeps its data, and if its card is ever lost, it joins the \
          cluster again instead of starting an empty store"
     );
     if response.ttl == 0 {
-        tell!(
+        errln!(
             "this URL does not expire: anyone who finds it, on a lost card or in an image, can join the cluster and read all \
              its data. To revoke it, run\n  solder invite --revoke {}",
             response.id

@@ -29,7 +29,7 @@ use solder_client::{
 };
 use solder_node::member::{AccessUrl, distinct};
 
-use crate::{Failure, Globals, Output, say, support::prompt};
+use crate::{Failure, Globals, say, support::prompt};
 
 /// The maximum number of saved addresses. More would not make a command more likely to succeed.
 const BOARDS_MAX: usize = 8;
@@ -58,7 +58,7 @@ pub(crate) struct Login {
     access: String,
     /// Hex SHA-256 hashes of the boards' HTTPS keys. The secret is sent only to servers with one of these keys, because
     /// a removed or stolen board keeps its certificate. If empty, any certificate signed by the CA is trusted. That
-    /// happens when a board runs an older version, which does not publish its key.
+    /// happens when a board runs version 0.1, which does not publish its key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     keys: Vec<String>,
 }
@@ -74,12 +74,9 @@ impl Login {
             text => text.map_err(|error| Failure::of_file(&path, &error))?,
         };
         let read = toml::from_str(&text).map_err(|error| error.message().to_owned());
-        read.and_then(|login: Login| login.url().map(|_| login)).map(Some).map_err(|error| {
-            Failure::error(format_args!(
-                "{} cannot be used: {error}: run `solder login` again",
-                path.display()
-            ))
-        })
+        let unusable =
+            |error| format!("{} cannot be used: {error}: run `solder login` again", path.display()).into();
+        read.and_then(|login: Login| login.url().map(|_| login)).map(Some).map_err(unusable)
     }
 
     fn of(url: &AccessUrl, given: &str) -> Login {
@@ -95,11 +92,10 @@ impl Login {
     /// still usable.
     pub(crate) async fn refresh(self, client: &Client) {
         let Some(path) = folder().map(|folder| folder.join("login.toml")) else { return };
-        if let Ok(list) = client.known_members().await {
-            let login = self.clone().learn(&list);
-            if login != self {
-                let _ = write_whole(&path, &login.text());
-            }
+        let Ok(list) = client.known_members().await else { return };
+        let login = self.clone().learn(&list);
+        if login != self {
+            let _ = write_whole(&path, &login.text());
         }
     }
 
@@ -135,8 +131,7 @@ impl Login {
     }
 
     fn write(&self, ca: &[u8]) -> Result<PathBuf, Failure> {
-        let folder =
-            folder().ok_or_else(|| Failure::error("this user has no home directory for the access"))?;
+        let folder = folder().ok_or("this user has no home directory for the access")?;
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
         made.map_err(|error| Failure::of_file(&folder, &error))?;
         let text = self.text();
@@ -177,14 +172,13 @@ fn folder() -> Option<PathBuf> {
 
 /// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login would.
 fn forget_boards(globals: &Globals) -> Result<(), Failure> {
-    let login =
-        Login::find()?.ok_or_else(|| Failure::error("this machine has no access: run `solder login`"))?;
+    let login = Login::find()?.ok_or("this machine has no access: run `solder login`")?;
     let login = Login { keys: Vec::new(), ..login };
     let url = login.url()?;
     let (list, ca) = async_io::block_on(ask(&url, globals))?;
     let login = login.learn(&list);
     login.write(&ca)?;
-    say(format_args!("the boards are known anew: {}", login.boards.join(", ")))
+    say(format!("the boards are known anew: {}", login.boards.join(", ")))
 }
 
 pub(crate) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure> {
@@ -198,12 +192,12 @@ pub(crate) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure
     let login = Login::of(&url, &given).learn(&list);
     let ca_path = login.write(&ca)?;
     let (board, credential) = (&login.boards[0], &url.credential);
-    Output::new().line(format_args!(
+    outln!(
         "commands on this machine use the cluster at {} now, as {}",
         login.boards.join(", "),
         credential.name
-    ));
-    tell!(
+    );
+    errln!(
         "with curl: curl --cacert {} -u {}:{} https://{board}/kv/KEY\nother programs: header Authorization, token {}\n`solder logout` \
          ends this",
         ca_path.display(),
@@ -218,9 +212,8 @@ pub(crate) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure
 async fn ask(url: &AccessUrl, globals: &Globals) -> Result<(KnownMembersResponse, Vec<u8>), Failure> {
     let client = Client::new(globals.options(endpoints(url)?));
     let shown = client.certificates().await?;
-    let ca = shown.into_iter().find(|der| sha256(der) == url.pin).ok_or_else(|| {
-        Failure::error("the board does not show the certificate whose fingerprint is in the URL")
-    })?;
+    let ca = shown.into_iter().find(|der| sha256(der) == url.pin);
+    let ca = ca.ok_or("the board does not show the certificate whose fingerprint is in the URL")?;
     Ok((client.known_members().await?, ca))
 }
 

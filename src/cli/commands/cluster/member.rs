@@ -109,7 +109,7 @@ pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failu
 /// Renews the key of the member at the endpoint, which must be the only endpoint. This request cannot name a member.
 async fn renew_key(session: &Session) -> Result<(), Failure> {
     if session.endpoints().len() > 1 {
-        return Err(Failure::bad_arguments(format_args!(
+        return Err(Failure::bad_arguments(format!(
             "only a member itself can renew its key: name that member, or give one endpoint, not [{}]",
             session.endpoint_list()
         )));
@@ -131,16 +131,17 @@ fn removed_id(member: &[String]) -> Option<u64> {
 fn tell_of_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     let invitations = response.invitations.join(", ");
     match (stolen, response.is_shut_out) {
-        (true, false) => tell!(
+        // Version 0.1 does not know `stolen`.
+        (true, false) => errln!(
             "Warning: this board has an older build and has ended no invitation: `solder invite --list` shows those that are left, and \
              `solder invite --revoke ID` ends one"
         ),
         (true, true) => {
             if !invitations.is_empty() {
-                tell!("ended the invitations {invitations}: `solder invite` makes new ones");
+                errln!("ended the invitations {invitations}: `solder invite` makes new ones");
             }
             if !response.accesses.is_empty() {
-                tell!(
+                errln!(
                     "the card of a voter holds the CA key, so the boards make a new CA for https, as soon as all of them run a build that \
                      can take it. Then phones, browsers and curl need a new access: {}. For each, run\n  solder access revoke NAME\n  \
                      solder access new NAME",
@@ -148,7 +149,7 @@ fn tell_of_card(id: u64, stolen: bool, response: &MemberEndResponse) {
                 );
             }
         }
-        (false, _) if !invitations.is_empty() => tell!(
+        (false, _) if !invitations.is_empty() => errln!(
             "its card can still join by the invitations {invitations}. If it is lost or stolen, run\n  solder member remove {id:x} --stolen"
         ),
         (false, _) => {}
@@ -170,8 +171,9 @@ async fn list(wants_positions: bool, session: &Session) -> Result<(), Failure> {
         true => session.client.call(&ClusterPositionsRequest {}).await.unwrap_or_default().positions,
         false => Vec::new(),
     };
+    // Version 0.1 does not report positions.
     if wants_positions && positions.is_empty() && members.members.len() > 1 {
-        tell!(
+        errln!(
             "Warning: the positions are not known: there is no leader, or its build or that of the asked member is older"
         );
     }
@@ -183,10 +185,8 @@ async fn add(arguments: Add, session: &Session) -> Result<(), Failure> {
     let peer_urls = split(&arguments.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
     let given = peer_urls.join(",");
     let request = MemberAddRequest { peer_urls, is_learner: arguments.learner };
-    let response = match session.client.member_add(&request).await {
-        Ok(response) => response,
-        Err(error) => return Err(refused(error, &request.peer_urls, session).await),
-    };
+    let response = session.client.member_add(&request).await;
+    let response = explain_conflict(response, &request.peer_urls, session).await?;
     let id = response.member.as_ref().map_or(0, |member| member.id);
     let (header, added, members) = (&response.header, response.member.as_ref(), &response.members);
     session.print(&Answer::MemberChanged { id, done: "added to", added, header, members })?;
@@ -207,25 +207,22 @@ fn only_name(names: &[String]) -> Result<&str, Failure> {
         names => {
             let urls = names.iter().filter(|name| name.to_lowercase().starts_with("http"));
             let hint: String = urls.map(|url| format!(", did you mean --peer-urls={url}")).collect();
-            Err(Failure::bad_arguments(format_args!("too many arguments{hint}")))
+            Err(Failure::bad_arguments(format!("too many arguments{hint}")))
         }
     }
 }
 
 /// Prints the settings with which to start the new board.
 fn tell_environment(prefix: &str, (name, id): (&str, u64), peer_urls: &str, members: &[Member]) {
-    let cluster: Vec<String> = members
-        .iter()
-        .flat_map(|member| {
-            let name = if member.id == id { name } else { &member.name };
-            member.peer_urls.iter().map(move |url| format!("{name}={url}"))
-        })
-        .collect();
+    let cluster = members.iter().flat_map(|member| {
+        let name = if member.id == id { name } else { &member.name };
+        member.peer_urls.iter().map(move |url| format!("{name}={url}"))
+    });
     let quote = |text: &str| go::quote(text.as_bytes());
     let mut output = Output::new();
     output.line("");
     output.line(format_args!("{prefix}_NAME={}", quote(name)));
-    output.line(format_args!("{prefix}_INITIAL_CLUSTER={}", quote(&cluster.join(","))));
+    output.line(format_args!("{prefix}_INITIAL_CLUSTER={}", quote(&Vec::from_iter(cluster).join(","))));
     output.line(format_args!("{prefix}_INITIAL_ADVERTISE_PEER_URLS={}", quote(peer_urls)));
     output.line(format_args!("{prefix}_INITIAL_CLUSTER_STATE=\"existing\""));
 }
@@ -234,31 +231,29 @@ async fn update(arguments: Update, session: &Session) -> Result<(), Failure> {
     let id = id_of(&arguments.member, session).await?;
     let peer_urls = split(&arguments.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
     let request = MemberUpdateRequest { id, peer_urls };
-    let response = match session.client.member_update(&request).await {
-        Ok(response) => response,
-        Err(error) => return Err(refused(error, &request.peer_urls, session).await),
-    };
+    let response = session.client.member_update(&request).await;
+    let response = explain_conflict(response, &request.peer_urls, session).await?;
     let (header, members) = (&response.header, &response.members);
     session.print(&Answer::MemberChanged { id, done: "updated in", added: None, header, members })
 }
 
-/// Converts a failed add or update. If another member already has one of the peer URLs, the message names that member.
-async fn refused(error: ClientError, peer_urls: &[String], session: &Session) -> Failure {
-    let text = error.to_string();
-    if session.as_etcdctl || text != Error::PeerUrlExists.to_string() {
-        return error.into();
-    }
+/// If an add or update failed because another member already has one of the peer URLs, names that member in the error.
+async fn explain_conflict<T>(
+    result: Result<T, ClientError>,
+    urls: &[String],
+    session: &Session,
+) -> Result<T, Failure> {
+    let error = match result {
+        Err(error) if !session.as_etcdctl && error.to_string() == Error::PeerUrlExists.to_string() => error,
+        result => return Ok(result?),
+    };
     let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
-    let is_taken = |member: &&Member| member.peer_urls.iter().any(|url| peer_urls.contains(url));
-    match list.members.iter().find(is_taken) {
-        Some(member) => Failure::error(format_args!(
-            "{text}: {} is at {}. If that board was wiped or replaced, remove it first: `solder member remove {:x}`",
-            called(member),
-            member.peer_urls.join(","),
-            member.id
-        )),
-        None => error.into(),
-    }
+    let has_url = |member: &&Member| member.peer_urls.iter().any(|url| urls.contains(url));
+    let Some(member) = list.members.iter().find(has_url) else { return Err(error.into()) };
+    let (name, urls, id) = (called(member), member.peer_urls.join(","), member.id);
+    Err(Failure::error(format!(
+        "{error}: {name} is at {urls}. If that board was wiped or replaced, remove it first: `solder member remove {id:x}`"
+    )))
 }
 
 /// Resolves the member argument. In etcdctl mode, accepts only IDs and does not look them up.
@@ -266,7 +261,7 @@ async fn id_of(members: &[String], session: &Session) -> Result<u64, Failure> {
     const MISSING: &str = "member ID is not provided";
     match (members, session.as_etcdctl) {
         ([member], true) => go::parse_uint(member, 16).map_err(|error| {
-            Failure::bad_arguments(format_args!("bad member ID arg ({error}), expecting ID in Hex"))
+            Failure::bad_arguments(format!("bad member ID arg ({error}), expecting ID in Hex"))
         }),
         (_, true) => Err(Failure::bad_arguments(MISSING)),
         (members, false) => member_id::find(member_id::only(members, MISSING)?, session).await,
@@ -284,7 +279,7 @@ fn split(urls: &str, as_etcdctl: bool) -> Result<Vec<String>, Failure> {
         input::words(urls).map(str::to_owned).collect()
     };
     let right = if as_etcdctl { "" } else { ": write for example http://192.168.1.20:2380" };
-    let wrong = |error| Failure::error(format_args!("{error}{right}"));
+    let wrong = |error| Failure::error(format!("{error}{right}"));
     urls.iter().try_for_each(|url| peer_url::check(url)).map_err(wrong)?;
     Ok(urls)
 }

@@ -24,9 +24,9 @@ pub(crate) async fn find(text: &str, session: &Session) -> Result<u64, Failure> 
 pub(crate) fn only<'a>(members: &'a [String], missing: &str) -> Result<&'a str, Failure> {
     match members {
         [member] => Ok(member),
-        [] => Err(Failure::bad_arguments(format_args!("{missing}: give the name or the id of a member"))),
+        [] => Err(Failure::bad_arguments(format!("{missing}: give the name or the id of a member"))),
         several => {
-            Err(Failure::bad_arguments(format_args!("give one member, by name or id, not {}", several.len())))
+            Err(Failure::bad_arguments(format!("give one member, by name or id, not {}", several.len())))
         }
     }
 }
@@ -35,6 +35,7 @@ fn id_in(text: &str) -> Option<u64> {
     go::parse_uint(input::hexadecimal(text), 16).ok()
 }
 
+/// Finds the one member that `text` names. An exact name wins over a name that differs only in case.
 fn choose(text: &str, members: &[Member]) -> Result<u64, String> {
     // A member that has never served has no name.
     let all = |is_it: &dyn Fn(&str) -> bool| {

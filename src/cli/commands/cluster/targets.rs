@@ -16,6 +16,7 @@ use solder_node::member;
 
 use crate::{Failure, Session, support::unit::server_down};
 
+/// An endpoint to query, and the member that is expected there.
 pub(crate) struct Target {
     pub(crate) endpoint: Endpoint,
     /// The member that published the endpoint. `None`: `--endpoints` named it.
@@ -42,14 +43,13 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> Result<Vec<Target>
         let given = session.endpoints().iter().cloned();
         return Ok(given.map(|endpoint| Target::new(endpoint, None)).collect());
     }
-    let failed = |error: &dyn Display| {
-        Failure::error(format_args!("failed to fetch endpoints from etcd cluster member list: {error}"))
-    };
+    let failed =
+        |error: &dyn Display| format!("failed to fetch endpoints from etcd cluster member list: {error}");
     let list = session.members().await.map_err(|error| failed(&error))?;
     let published =
         list.members.iter().flat_map(|member| member.client_urls.iter().map(move |url| (member, url)));
     let endpoints = published.clone().map(|(_, url)| url.parse().map_err(|error: String| failed(&error)));
-    let endpoints = session.reachable(endpoints.collect::<Result<_, Failure>>()?).await;
+    let endpoints = session.reachable(endpoints.collect::<Result<_, _>>()?).await;
     let members = published.clone().map(|(member, _)| Some(member.clone()));
     let mut targets: Vec<Target> =
         endpoints.into_iter().zip(members).map(|(endpoint, member)| Target::new(endpoint, member)).collect();
@@ -99,6 +99,7 @@ impl Target {
         }
     }
 
+    /// Explains why the endpoint does not lead to its member, if it does not. `answered` is the ID of the responder.
     fn not_asked(&self, answered: Option<u64>, is_unreachable: bool) -> Option<String> {
         let member = self.member.as_ref()?;
         let (name, url) = (called(member), &self.endpoint);
@@ -133,8 +134,8 @@ impl Target {
     /// Prints why there is no response. `what` names the operation, for the "Failed to" message.
     pub(crate) fn tell(&self, what: impl Display, why: &NoAnswer) {
         match why {
-            NoAnswer::Failed(error) => tell!("Failed to {what} ({})", self.explain(error)),
-            NoAnswer::NotAsked(why) | NoAnswer::Down(why) => tell!("{why}"),
+            NoAnswer::Failed(error) => errln!("Failed to {what} ({})", self.explain(error)),
+            NoAnswer::NotAsked(why) | NoAnswer::Down(why) => errln!("{why}"),
         }
     }
 
@@ -142,12 +143,9 @@ impl Target {
     pub(crate) fn explain(&self, error: &ClientError) -> String {
         match (error, &self.member) {
             (ClientError::Unreachable(tried), Some(member)) => {
-                let why: Vec<&str> = tried.iter().map(|(_, reason)| &**reason).collect();
+                let why = Vec::from_iter(tried.iter().map(|(_, reason)| &**reason)).join(", ");
                 let (name, url) = (called(member), &self.endpoint);
-                format!(
-                    "cannot connect to {name} at {url}: {}: does it run, and is its network up?",
-                    why.join(", ")
-                )
+                format!("cannot connect to {name} at {url}: {why}: does it run, and is its network up?")
             }
             (ClientError::Unreachable(_), None) => {
                 format!("{error}: {}", server_down([&*self.endpoint.to_string()]))

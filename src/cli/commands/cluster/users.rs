@@ -16,7 +16,7 @@ use solder_client::{
 use solder_node::member::{CONSOLE, prove_console, withdraw_console};
 
 use crate::{
-    Answer, Failure, Output, Session, Status,
+    Answer, Failure, Session,
     support::{failure::lacks_login, prompt, unit},
     values,
 };
@@ -73,7 +73,7 @@ pub(crate) enum User {
 pub(crate) struct Input {
     /// 'false': read the password from standard input.
     #[arg(long, value_name = "BOOL", default_value = "true", hide_default_value = true)]
-    #[arg(value_parser = values::switch, action = clap::ArgAction::Set)]
+    #[arg(value_parser = values::boolean, action = clap::ArgAction::Set)]
     interactive: bool,
 }
 
@@ -121,13 +121,11 @@ impl Keys {
     fn range(&self) -> Result<KeyRange, Failure> {
         let key = self.key.as_bytes();
         let first = if key.is_empty() { b"\0" } else { key };
+        let unexpected_end =
+            |flag| Failure::bad_arguments(format!("unexpected endkey argument with {flag} flag"));
         match (&self.end, self.prefix, self.from_key) {
-            (Some(_), true, _) => {
-                Err(Failure::bad_arguments("unexpected endkey argument with --prefix flag"))
-            }
-            (Some(_), _, true) => {
-                Err(Failure::bad_arguments("unexpected endkey argument with --from-key flag"))
-            }
+            (Some(_), true, _) => Err(unexpected_end("--prefix")),
+            (Some(_), _, true) => Err(unexpected_end("--from-key")),
             (Some(end), ..) => Ok(KeyRange::new(key, end.as_bytes())),
             (None, true, _) => Ok(KeyRange::prefix(key)),
             (None, _, true) => Ok(KeyRange::new(first, b"\0")),
@@ -182,25 +180,24 @@ pub(crate) async fn auth(command: Auth, session: &Session) -> Result<(), Failure
     match command {
         Auth::Enable => {
             client.auth_enable().await?;
-            Output::new().line("Authentication Enabled");
-            if session.as_etcdctl {
-                return Ok(());
-            }
-            tell!(
-                "every client needs a credential now, scripts on the boards, too: --user NAME:PASSWORD, SOLDER_USER, or an access made by \
+            outln!("Authentication Enabled");
+            if !session.as_etcdctl {
+                errln!(
+                    "every client needs a credential now, scripts on the boards, too: --user NAME:PASSWORD, SOLDER_USER, or an access made by \
                  `solder --user root access new NAME`. Invitations made before have ended"
-            );
+                );
+            }
         }
         Auth::Disable => {
             client.auth_disable().await?;
-            Output::new().line("Authentication Disabled");
+            outln!("Authentication Disabled");
         }
         Auth::Status => return session.print(&Answer::AuthStatus(&client.auth_status().await?)),
     }
     Ok(())
 }
 
-/// Changes a password without a login, which root on a board may do (see `member::console`). Returns `None` if this
+/// Changes a password without a login, which root on a board may do (see `prove_console`). Returns `None` if this
 /// user cannot write to the server's data directory.
 async fn by_console(
     request: &AuthUserChangePasswordRequest,
@@ -236,7 +233,7 @@ pub(crate) async fn user(command: User, session: &Session) -> Result<(), Failure
             let request = AuthUserAddRequest { name: name.clone(), password, options };
             changed(session, &client.user_add(&request).await?, format_args!("User {name} created"))?;
             if let Some((begin, _)) = name.split_once(':').filter(|_| !no_password && !session.as_etcdctl) {
-                tell!(
+                errln!(
                     "Warning: the user is called {name:?}, but --user and `curl -u` take what is before the first colon, {begin:?}, as \
                      the name: a name without a colon is better"
                 );
@@ -252,9 +249,9 @@ pub(crate) async fn user(command: User, session: &Session) -> Result<(), Failure
             if !detail {
                 return session.print(&Answer::User(&name, &response));
             }
-            Output::new().line(format_args!("User: {name}"));
+            outln!("User: {name}");
             for role in response.roles {
-                Output::new().line("");
+                outln!("");
                 show_role(session, role).await?;
             }
             Ok(())
@@ -263,12 +260,9 @@ pub(crate) async fn user(command: User, session: &Session) -> Result<(), Failure
         User::Passwd { name, input } => {
             let password = prompt::new_password(&name, input.interactive)?;
             let request = AuthUserChangePasswordRequest { name, password };
+            let is_anonymous = client.options().authorization.is_none();
             let response = match client.user_change_password(&request).await {
-                Err(error)
-                    if !session.as_etcdctl
-                        && lacks_login(&error)
-                        && client.options().authorization.is_none() =>
-                {
+                Err(error) if !session.as_etcdctl && is_anonymous && lacks_login(&error) => {
                     by_console(&request, client).await.ok_or(error)??
                 }
                 response => response?,
@@ -305,19 +299,16 @@ pub(crate) async fn role(command: Role, session: &Session) -> Result<(), Failure
                 "read" => PermissionType::Read,
                 "write" => PermissionType::Write,
                 "readwrite" => PermissionType::ReadWrite,
-                _ if session.as_etcdctl => {
-                    return Err(Failure::bad_arguments(format_args!("invalid permission type: {kind}")));
-                }
                 _ => {
-                    return Err(Failure::bad_arguments(format_args!(
-                        "invalid permission type: {kind}: write read, write or readwrite, and behind it the key"
-                    )));
+                    let hint = ": write read, write or readwrite, and behind it the key";
+                    let hint = if session.as_etcdctl { "" } else { hint };
+                    return Err(Failure::bad_arguments(format!("invalid permission type: {kind}{hint}")));
                 }
             };
             let range = keys.range()?;
             if !session.as_etcdctl && (range.key.is_empty() || range.is_empty()) {
                 let refused = AuthError::InvalidChange;
-                return Err(Failure::error(format_args!(
+                return Err(Failure::error(format!(
                     "{refused}: this range has no keys: END must sort behind KEY. For all keys, write: '' --prefix"
                 )));
             }
@@ -327,7 +318,7 @@ pub(crate) async fn role(command: Role, session: &Session) -> Result<(), Failure
             let request = AuthRoleGrantPermissionRequest { name: role, perm };
             changed(session, &client.role_grant_permission(&request).await?, line)?;
             if let Some(doubt) = keys.doubt().filter(|_| !session.as_etcdctl) {
-                tell!("Warning: {doubt}");
+                errln!("Warning: {doubt}");
             }
             Ok(())
         }
@@ -361,9 +352,8 @@ pub(crate) fn credential(user: &str, password: Option<&str>) -> Result<String, F
         (Some(_), None) => Ok(user.to_owned()),
         (None, Some(password)) => Ok(format!("{user}:{password}")),
         (None, None) => prompt::ask("Password: ").map(|password| format!("{user}:{password}")),
-        (Some(_), Some(_)) => Err(Failure::new(
-            Status::BadArguments,
-            "the password is given twice: write --user NAME with --password",
-        )),
+        (Some(_), Some(_)) => {
+            Err(Failure::bad_arguments("the password is given twice: write --user NAME with --password"))
+        }
     }
 }

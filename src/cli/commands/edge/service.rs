@@ -15,7 +15,7 @@ use futures_lite::future::or;
 use solder_base::{system::is_own_address, types::KeyRange};
 use solder_client::{
     client::{ClientError, Endpoint, PlainRequest, ask_plain},
-    rpc::{EventType, RangeRequest, RangeResponse},
+    rpc::{EventType, RangeResponse},
 };
 use solder_edge::services::{Instance, Listing, SERVICES, Service, of_key, plain_name};
 
@@ -193,7 +193,7 @@ impl Board<'_> {
         match answer.status {
             200 => Ok(text),
             404 if text.starts_with("404") => {
-                Err(Failure::error(format_args!("{}: its version of Solder has no services", self.endpoint)))
+                Err(Failure::error(format!("{}: its version of Solder has no services", self.endpoint)))
             }
             _ => Err(Failure::error(text)),
         }
@@ -207,19 +207,14 @@ impl Board<'_> {
         while begun.elapsed() < CHECKED {
             let own = self.page("GET", &format!("/self/services/{name}"), "").await;
             if let Some(instance) = own.ok().and_then(|text| Instance::parse(text.as_bytes())) {
-                let place = place(&instance);
-                let state = if instance.healthy {
-                    format!("{name} is served by {board} at {place}")
-                } else {
-                    format!("{name} is added to {board}, but is not healthy: {}", instance.error)
-                };
-                return say(state);
+                return say(match instance.healthy {
+                    true => format!("{name} is served by {board} at {}", place(&instance)),
+                    false => format!("{name} is added to {board}, but is not healthy: {}", instance.error),
+                });
             }
             Timer::after(LOOK_EVERY).await;
         }
-        say(format_args!(
-            "{name} is added to {board}, which has not published it yet: see `solder service list`"
-        ))
+        say(format!("{name} is added to {board}, which has not published it yet: see `solder service list`"))
     }
 }
 
@@ -227,7 +222,7 @@ fn unreached(endpoint: &Endpoint, error: String) -> Failure {
     if error.contains("certificate") {
         Failure::error(error)
     } else {
-        Failure::error(format_args!("{error}: {}", server_down([&*endpoint.to_string()])))
+        Failure::error(format!("{error}: {}", server_down([&*endpoint.to_string()])))
     }
 }
 
@@ -266,8 +261,8 @@ fn seen(instance: &Instance) -> String {
 /// Gets the listing from the server instead of from the keys. The server also knows the services of offline boards, and
 /// probes services itself if its data is stale.
 async fn listing(service: Option<&str>, session: &Session) -> Result<Listing, Failure> {
-    let KeyRange { key, range_end } = range(service)?;
-    let path = format!("/{}", String::from_utf8_lossy(&key).trim_end_matches('/'));
+    let request = store::at(range(service)?, 0);
+    let path = format!("/{}", String::from_utf8_lossy(&request.key).trim_end_matches('/'));
     let parse = |text: &str| match service {
         Some(_) => serde_json::from_str(text)
             .map(|instances| Listing::from([(path[SERVICES.len() + 1..].to_owned(), instances)])),
@@ -275,7 +270,7 @@ async fn listing(service: Option<&str>, session: &Session) -> Result<Listing, Fa
     };
     // A linearizable read selects an up-to-date board, and waits until that board has all changes.
     let client = session.client.impatient();
-    let stored = match client.range(&RangeRequest { key, range_end, ..RangeRequest::default() }).await {
+    let stored = match client.range(&request).await {
         Err(error) if is_unanswered(&error) => {
             session.tell_own_view("services").await;
             RangeResponse::default()
@@ -283,15 +278,13 @@ async fn listing(service: Option<&str>, session: &Session) -> Result<Listing, Fa
         stored => stored?,
     };
     match client.page("GET", &path).await {
-        Ok(text) => {
-            parse(&text).map_err(|error| Failure::error(format_args!("the response is invalid: {error}")))
-        }
+        Ok(text) => Ok(parse(&text).map_err(|error| format!("the response is invalid: {error}"))?),
         // There is no such service, or the server is etcd.
         Err(ClientError::Refused { message, .. }) if message.contains("answered 404") => {
             let mut all = Listing::new();
-            instances(&stored).for_each(|(service, board, instance)| {
-                drop(all.entry(service.into()).or_default().insert(board.into(), instance))
-            });
+            for (service, board, instance) in instances(&stored) {
+                all.entry(service.into()).or_default().insert(board.into(), instance);
+            }
             Ok(all)
         }
         Err(error) => Err(error.into()),
@@ -307,15 +300,15 @@ async fn list(service: Option<&str>, session: &Session) -> Result<(), Failure> {
         rows.extend(instances.into_iter().map(row));
     }
     if rows.len() == 1 {
-        return Err(Failure::error(match service {
-            Some(service) => format!("no board serves {service}: see `solder service list`"),
-            None => {
-                "there are no services: `solder service add web --port 8080` on a board adds one".to_owned()
-            }
-        }));
+        let none = "there are no services: `solder service add web --port 8080` on a board adds one";
+        return Err(service.map_or_else(|| Failure::error(none), not_served));
     }
     Output::new().columns(&rows);
     Ok(())
+}
+
+fn not_served(service: &str) -> Failure {
+    Failure::error(format!("no board serves {service}: see `solder service list`"))
 }
 
 async fn resolve(service: &str, session: &Session) -> Result<(), Failure> {
@@ -325,8 +318,8 @@ async fn resolve(service: &str, session: &Session) -> Result<(), Failure> {
     let healthy = all.iter().filter(|instance| instance.healthy);
     let lines = healthy.map(|instance| output.line(place(instance))).count();
     match (lines, all.len()) {
-        (0, 0) => Err(Failure::error(format_args!("no board serves {service}: see `solder service list`"))),
-        (0, _) => Err(Failure::error(format_args!(
+        (0, 0) => Err(not_served(service)),
+        (0, _) => Err(Failure::error(format!(
             "no instance of {service} is healthy: see `solder service list {service}`"
         ))),
         _ => Ok(()),
@@ -344,7 +337,7 @@ async fn watch(service: Option<&str>, session: &Session) -> Result<(), Failure> 
     loop {
         let response = changes.next().await?;
         if response.canceled {
-            return Err(Failure::error(format_args!("the watch has ended: {}", response.cancel_reason)));
+            return Err(Failure::error(format!("the watch has ended: {}", response.cancel_reason)));
         }
         for event in response.events {
             let kv = event.kv.unwrap_or_default();
@@ -392,7 +385,7 @@ async fn run_command(arguments: RunArguments, session: &Session) -> Result<(), F
                     // Do not repeat the same error.
                     Err(failure) if failure.line != told => {
                         let reason = failure.line.as_deref().unwrap_or_default();
-                        tell!("{reason}. The command runs all the same");
+                        errln!("{reason}. The command runs all the same");
                         told = failure.line;
                     }
                     Err(_) => {}

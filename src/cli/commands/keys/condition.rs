@@ -12,9 +12,10 @@ use solder_client::{
     },
 };
 
-use super::lock;
+use super::lock::{KEY, REVISION};
 use crate::{Failure, Session, bytes, go};
 
+/// The `--if-*` flags of a write. All that are set must hold.
 pub(crate) struct Condition {
     pub(crate) absent: bool,
     pub(crate) value: Option<OsString>,
@@ -33,14 +34,12 @@ pub(crate) struct HeldLock {
 impl HeldLock {
     /// Reads the lock from the environment variables that `solder lock` sets for its child command.
     pub(crate) fn from_environment() -> Result<HeldLock, Failure> {
-        let key = std::env::var_os(lock::KEY).map(|key| bytes(&key));
-        let revision = std::env::var(lock::REVISION).ok().and_then(|text| text.parse().ok());
+        let key = std::env::var_os(KEY).map(|key| bytes(&key));
+        let revision = std::env::var(REVISION).ok().and_then(|text| text.parse().ok());
         let held = key.zip(revision).map(|(key, revision)| HeldLock { key, revision });
         held.ok_or_else(|| {
-            Failure::bad_arguments(format_args!(
-                "--if-locked is for commands that `solder lock` runs: {} and {} are not set",
-                lock::KEY,
-                lock::REVISION
+            Failure::bad_arguments(format!(
+                "--if-locked is for commands that `solder lock` runs: {KEY} and {REVISION} are not set"
             ))
         })
     }
@@ -78,7 +77,7 @@ pub(crate) async fn txn(
     let response = session.client.txn(&request).await?;
     match lock {
         _ if response.succeeded => Ok(response),
-        Some(lock) if lock.is_lost(response.responses.get(1)) => Err(Failure::error(format_args!(
+        Some(lock) if lock.is_lost(response.responses.get(1)) => Err(Failure::error(format!(
             "nothing was changed: the lock {} is lost: others may have it now",
             go::quote(&lock.key)
         ))),

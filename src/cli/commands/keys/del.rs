@@ -84,7 +84,7 @@ impl Basic {
     pub(crate) fn request(self) -> Result<DeleteRangeRequest, Failure> {
         let range = range("del", &self.key, &self.range_end, self.prefix, self.from_key)?;
         if self.range_end.is_some() && !self.range {
-            tell!(
+            errln!(
                 "Warning: all keys from the first up to the second are deleted; --range turns this warning off"
             );
         }

@@ -7,7 +7,7 @@ use futures_lite::future::or;
 use solder_base::types::Bytes;
 use solder_client::rpc::{LeaderResponse, RangeResponse};
 
-use super::lock::{hold, stopped, with_turn};
+use super::lock::{hold, with_turn};
 use crate::{Answer, Failure, Format, Output, Session, bytes, child, values};
 
 #[derive(Args)]
@@ -20,7 +20,7 @@ pub(crate) struct Arguments {
     #[arg(short, long)]
     listen: bool,
     /// Time after which another candidate leads if this command, or its machine, is gone.
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = values::some_time)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = values::nonzero_duration)]
     ttl: Duration,
 }
 
@@ -57,5 +57,5 @@ async fn observe(name: &Bytes, session: &Session) -> Result<(), Failure> {
             session.print(&Answer::Get(&response))?;
         }
     };
-    or(follow, stopped(&mut signals)).await
+    or(follow, child::stopped(&mut signals)).await
 }

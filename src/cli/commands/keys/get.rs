@@ -85,11 +85,9 @@ impl Arguments {
             "l" | "linearizable" => false,
             "s" | "serializable" => true,
             other => {
-                let other = go::quote(other.as_bytes());
-                return Err(Failure::new(
-                    Status::BadFeature,
-                    format_args!("unknown consistency flag {other}: write l or s"),
-                ));
+                let message =
+                    format!("unknown consistency flag {}: write l or s", go::quote(other.as_bytes()));
+                return Err(Failure::new(Status::BadFeature, message));
             }
         };
         let range = range("get", &self.key, &self.range_end, self.prefix, self.from_key)?;
@@ -113,7 +111,7 @@ impl Arguments {
 
 fn sorting(order: &str, target: &str) -> Result<(SortOrder, SortTarget), Failure> {
     let bad = |what: &str, given: &str, words: &str| {
-        Failure::new(Status::BadFeature, format_args!("bad sort {what} {given}: write {words}"))
+        Failure::new(Status::BadFeature, format!("bad sort {what} {given}: write {words}"))
     };
     let sort_target = match input::bare(target).to_uppercase().as_str() {
         "" | "KEY" => SortTarget::Key,
@@ -148,7 +146,7 @@ pub(crate) fn range(
         ));
     }
     let Some(key) = key.as_ref().map(bytes) else {
-        return Err(Failure::bad_arguments(format_args!(
+        return Err(Failure::bad_arguments(format!(
             "{command} command needs one argument as key and an optional argument as range_end"
         )));
     };

@@ -76,7 +76,7 @@ fn ttl_s(ttl: Option<String>, as_etcdctl: bool) -> Result<i64, Failure> {
     }
     input::duration(&ttl, input::SECOND).map(input::whole_seconds).map_err(|error| {
         let complaint = number.err().filter(|_| as_etcdctl).unwrap_or(error);
-        Failure::bad_arguments(format_args!("bad TTL ({complaint})"))
+        Failure::bad_arguments(format!("bad TTL ({complaint})"))
     })
 }
 
@@ -102,12 +102,11 @@ async fn keep_alive(id: i64, session: &Session) -> Result<(), Failure> {
     while let Some(response) = keep_alive.next().await.map_err(bad_connection)? {
         session.print(&Answer::KeepAlive(&response))?;
     }
-    say(format_args!("lease {id:016x} expired or revoked."))
+    say(format!("lease {id:016x} expired or revoked."))
 }
 
 fn lease(id: Option<String>, needs: &str) -> Result<i64, Failure> {
     let id = id.ok_or_else(|| Failure::bad_arguments(needs))?;
-    go::parse_int(input::hexadecimal(&id), 16).map_err(|error| {
-        Failure::bad_arguments(format_args!("bad lease ID arg ({error}), expecting ID in Hex"))
-    })
+    go::parse_int(input::hexadecimal(&id), 16)
+        .map_err(|error| Failure::bad_arguments(format!("bad lease ID arg ({error}), expecting ID in Hex")))
 }

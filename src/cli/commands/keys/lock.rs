@@ -27,10 +27,10 @@ pub(crate) struct Arguments {
     /// The name of the lock.
     name: Option<OsString>,
     /// Time after which others get the lock if this command, or its machine, is gone.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::some_time)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::nonzero_duration)]
     ttl: Duration,
     /// Longest time to wait for the lock [default: no limit].
-    #[arg(long, value_name = "TIME", value_parser = values::some_time)]
+    #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration)]
     wait: Option<Duration>,
     /// Run this command while the lock is held, with SOLDER_LOCK_KEY and SOLDER_LOCK_REVISION set; the revision is higher each time
     /// that the lock is taken. ETCD_LOCK_KEY and ETCD_LOCK_REV are set as by etcdctl.
@@ -92,7 +92,7 @@ pub(crate) async fn with_turn<T>(
     }
     if let Err(error) = turn.end().await {
         let name = go::quote(&bytes(name));
-        tell!("Warning: others may have to wait {ttl_s} s for {name}, until its lease ends: {error}");
+        errln!("Warning: others may have to wait {ttl_s} s for {name}, until its lease ends: {error}");
     }
     done
 }
@@ -127,30 +127,24 @@ async fn wait(turn: &Turn<'_>, lost: Lost<'_>) -> Result<RangeResponse, Failure>
 async fn late<T>(name: &OsString, longest_wait: Option<Duration>) -> Result<T, Failure> {
     longest_wait.map_or_else(Timer::never, Timer::after).await;
     let (name, time) = (go::quote(&bytes(name)), go::duration(longest_wait.unwrap_or_default()));
-    Err(Failure::error(format_args!("did not get the lock {name} within {time}")))
+    Err(Failure::error(format!("did not get the lock {name} within {time}")))
 }
 
 /// Waits for a stop signal, then fails with the message that etcdctl prints when it is interrupted while waiting.
 async fn canceled<T>(signals: &mut Signals) -> Result<T, Failure> {
-    stopped(signals).await?;
+    child::stopped(signals).await?;
     Err(Failure::error("context canceled"))
-}
-
-/// Waits for a stop signal.
-pub(crate) async fn stopped(signals: &mut Signals) -> Result<(), Failure> {
-    signals.next().await;
-    Ok(())
 }
 
 /// Waits for a stop signal. Fails if the lock or leadership is lost first.
 pub(crate) async fn hold(lost: Lost<'_>, signals: &mut Signals) -> Result<(), Failure> {
     let lost = async {
         let error = lost.await;
-        Err(Failure::error(format_args!(
+        Err(Failure::error(format!(
             "{error}: the lease has ended or could not be renewed, so others can have their turn soon"
         )))
     };
-    or(stopped(signals), lost).await
+    or(child::stopped(signals), lost).await
 }
 
 /// Prints the lock's key as `get` does. Prints the fencing revision where etcdctl's `lock` prints an empty value.
@@ -177,13 +171,13 @@ async fn execute(
     let is_lost = Cell::new(false);
     let ending = async {
         let error = lost.await;
-        tell!("Error: {error}: others can have the lock soon, so the command is told to end");
+        errln!("Error: {error}: others can have the lock soon, so the command is told to end");
         is_lost.set(true);
         child::end(id);
         pending().await
     };
     match or(ended, ending).await {
-        Err(error) => Err(Failure::error(format_args!("{}: {}", words[0].display(), go::reason(&error)))),
+        Err(error) => Err(Failure::error(format!("{}: {}", words[0].display(), go::reason(&error)))),
         Ok(_) if is_lost.get() => Err(Failure::silent(Status::Error)),
         Ok(status) => Ok(status),
     }
@@ -208,7 +202,7 @@ fn told(status: ExitStatus) -> Result<(), Failure> {
     if status.success() {
         return Ok(());
     }
-    tell!("Error: {}", go::exit(status));
+    errln!("Error: {}", go::exit(status));
     std::process::exit(status.code().unwrap_or(KILLED))
 }
 

@@ -24,10 +24,7 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     if session.style.format != Format::Simple {
         return Err(session.style.format.unsupported());
     }
-    let mut directory = arguments.prefix.as_ref().map(bytes).unwrap_or_default().to_vec();
-    if directory.last().is_some_and(|byte| *byte != b'/') {
-        directory.push(b'/');
-    }
+    let directory = store::directory(&arguments.prefix.as_ref().map(bytes).unwrap_or_default());
     let mut output = Output::new();
     let mut range = KeyRange::prefix(&directory);
     let mut revision = 0;

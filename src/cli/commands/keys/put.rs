@@ -10,13 +10,13 @@ use solder_base::{
 use solder_client::{
     client::equal,
     rpc::{
-        Compare, CompareOperand, CompareTarget, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
-        PutResponse, RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
+        Compare, CompareOperand, CompareTarget, LeaseRevokeRequest, PutRequest, PutResponse, RangeRequest,
+        RequestOp, ResponseOp, TxnRequest, TxnResponse,
     },
 };
 
 use super::condition::{self, Condition, HeldLock};
-use crate::{Answer, Failure, Format, Output, Session, bytes, go, values};
+use crate::{Answer, Failure, Format, Output, Session, bytes, go, store, values};
 
 /// The flags of etcdctl's `put`, which `txn` also accepts.
 #[derive(Args)]
@@ -44,7 +44,7 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     basic: Basic,
     /// Delete the key after this time (it gets a lease of its own).
-    #[arg(long, value_name = "TIME", value_parser = values::some_time, conflicts_with_all = ["lease", "ignore_lease"])]
+    #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration, conflicts_with_all = ["lease", "ignore_lease"])]
     ttl: Option<Duration>,
     /// Only if there is no such key.
     #[arg(long, conflicts_with_all = ["if_value", "if_rev", "ignore_value", "ignore_lease"])]
@@ -72,7 +72,7 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     };
     let mut request = arguments.basic.request(Some(&mut std::io::stdin()))?;
     let lease = match arguments.ttl {
-        Some(ttl) => Some(grant(ttl, session).await?),
+        Some(ttl) => Some(store::grant(&session.client, input::whole_seconds(ttl).max(1)).await?),
         None => None,
     };
     request.lease = lease.unwrap_or(request.lease);
@@ -94,7 +94,7 @@ fn too_large(failure: Failure, bytes: usize) -> Failure {
     let said = ["whether the request took effect", "received message larger than max"];
     let is_it = failure.line.as_ref().is_some_and(|line| said.iter().any(|said| line.contains(said)));
     if is_it && bytes > COMMAND_BYTES_MAX {
-        Failure::error(format_args!(
+        Failure::error(format!(
             "the value has {}, and a request at most {}: keep it in a file, and put the file's place",
             go::size(bytes as u64),
             go::size(COMMAND_BYTES_MAX as u64)
@@ -115,7 +115,7 @@ impl Basic {
             ));
         }
         let lease = go::parse_int(input::hexadecimal(&self.lease), 16).map_err(|error| {
-            Failure::bad_arguments(format_args!("bad lease ID ({error}), expecting ID in Hex"))
+            Failure::bad_arguments(format!("bad lease ID ({error}), expecting ID in Hex"))
         })?;
         let value = match &self.value {
             Some(value) => bytes(value),
@@ -139,12 +139,11 @@ const VALUE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub(crate) fn read_value(input: &mut dyn std::io::Read) -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     let read = input.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value);
-    read.map_err(|error| Failure::error(format_args!("cannot read the value from standard input: {error}")))?;
+    read.map_err(|error| format!("cannot read the value from standard input: {error}"))?;
     if value.len() as u64 > VALUE_BYTES_MAX {
-        Err(Failure::error(format_args!("the value is larger than {VALUE_BYTES_MAX} bytes")))
-    } else {
-        Ok(value.into())
+        return Err(format!("the value is larger than {VALUE_BYTES_MAX} bytes").into());
     }
+    Ok(value.into())
 }
 
 async fn put(request: PutRequest, condition: Condition, session: &Session) -> Result<(), Failure> {
@@ -160,20 +159,12 @@ async fn put(request: PutRequest, condition: Condition, session: &Session) -> Re
     session.print(&Answer::Put(&PutResponse { header: response.header, prev_kv }))
 }
 
-async fn grant(ttl: Duration, session: &Session) -> Result<i64, Failure> {
-    let request = LeaseGrantRequest { ttl: input::whole_seconds(ttl).max(1), id: 0 };
-    Ok(session.client.lease_grant(&request).await?.id)
-}
-
 /// The attempt limit for `--in-order`. Other clients may compete, and one client succeeds in each round.
 const TURNS: usize = 100;
 
 /// Creates a key named after the next revision, provided that no later key exists. So the keys sort by creation order.
 async fn in_order(request: PutRequest, session: &Session) -> Result<(), Failure> {
-    let mut directory = request.key.to_vec();
-    if directory.last().is_some_and(|byte| *byte != b'/') {
-        directory.push(b'/');
-    }
+    let directory = store::directory(&request.key);
     let now = RangeRequest { key: directory[..].into(), count_only: true, ..RangeRequest::default() };
     let mut revision = session.client.range(&now).await?.header.map_or(0, |header| header.revision);
     for _ in 0..TURNS {
@@ -186,7 +177,7 @@ async fn in_order(request: PutRequest, session: &Session) -> Result<(), Failure>
         let seen = response.header.map_or(0, |header| header.revision);
         revision = seen.max(revision.saturating_add(1));
     }
-    Err(Failure::error(format_args!(
+    Err(Failure::error(format!(
         "other clients kept creating keys below {}: try again",
         go::quote(&directory)
     )))

@@ -11,6 +11,7 @@ use std::{
 };
 
 use clap::Subcommand;
+use solder_base::system::sync_directory;
 use solder_core::{
     store::FileLock,
     wal::{Directory, Found, Inspector, Plan, Slot, Summary, WalError},
@@ -190,7 +191,7 @@ fn keep_copy(place: &Place, slot: Slot) -> Result<PathBuf, String> {
     let number = (1..).find(free).expect("there are more numbers than files");
     let copy = copy_name(&file, number);
     let copied = fs::copy(&file, &copy).and_then(|_| File::open(&copy)?.sync_all());
-    match copied.and_then(|()| File::open(&place.wal)?.sync_all()) {
+    match copied.and_then(|()| sync_directory(&place.wal)) {
         Ok(()) => Ok(copy),
         Err(error) => {
             // A partial copy is of no use, and the disk may be full.

@@ -1,6 +1,6 @@
 //! The `fields` output format: one field per line, with values formatted as in Go.
 
-use solder_client::rpc::{KeyValue, ResponseHeader};
+use solder_client::rpc::{KeyValue, LeaseGrantResponse, LeaseKeepAliveResponse, ResponseHeader};
 
 use super::{Answer, is_unreached, line, role_of, rows, simple::event_name};
 use crate::go::{duration, quote};
@@ -42,15 +42,12 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
                 event.kv.iter().for_each(|kv| key_value("", kv, out));
             }
         }
-        Answer::Grant(response) => {
-            header(&response.header, out);
-            fields!(out, ID: response.id, TTL: response.ttl);
+        Answer::Grant(LeaseGrantResponse { header: head, id, ttl, .. })
+        | Answer::KeepAlive(LeaseKeepAliveResponse { header: head, id, ttl }) => {
+            header(head, out);
+            fields!(out, ID: id, TTL: ttl);
         }
         Answer::Revoke(_, response) => header(&response.header, out),
-        Answer::KeepAlive(response) => {
-            header(&response.header, out);
-            fields!(out, ID: response.id, TTL: response.ttl);
-        }
         Answer::TimeToLive { response, .. } => {
             header(&response.header, out);
             fields!(out, ID: response.id, TTL: response.ttl);
@@ -118,7 +115,8 @@ pub(super) fn print(answer: &Answer<'_>, out: &mut Vec<u8>) -> bool {
             }
         }
         Answer::Snapshot(found) => {
-            fields!(out, Hash: found.hash, Revision: found.revision, Keys: found.keys, Size: found.bytes);
+            fields!(out, Hash: found.hash, Revision: found.revision.0);
+            fields!(out, Keys: found.total_keys, Size: found.total_size);
         }
         Answer::ClusterSettings(settings) => {
             header(&settings.header, out);

@@ -78,9 +78,9 @@ pub(super) fn text(answer: &Answer<'_>, style: &Style) -> String {
         }
         Answer::Snapshot(found) => Object::new()
             .raw("hash", found.hash)
-            .raw("revision", found.revision)
-            .raw("totalKey", found.keys)
-            .raw("totalSize", found.bytes)
+            .raw("revision", found.revision.0)
+            .raw("totalKey", found.total_keys)
+            .raw("totalSize", found.total_size)
             .end(),
         Answer::AuthStatus(response) => of(*response),
         Answer::Users(response) => of(*response),

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use solder_client::rpc;
+use solder_core::snapshot;
 
 pub(crate) use self::rows::Row;
-use crate::{Failure, Status, commands::cluster::targets::NoAnswer};
+use crate::{Failure, Status, commands::cluster::targets::NoAnswer, go};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
@@ -89,7 +90,7 @@ pub(crate) enum Answer<'a> {
     Health(&'a [Health]),
     Status(&'a [(String, rpc::StatusResponse)]),
     Hashes(&'a [(String, rpc::HashKVResponse)]),
-    Snapshot(&'a Snapshot),
+    Snapshot(&'a snapshot::Summary),
     LeaderMoved {
         from: u64,
         to: u64,
@@ -128,23 +129,25 @@ impl Health {
     }
 }
 
-/// The summary of a snapshot.
-pub(crate) struct Snapshot {
-    pub(crate) hash: u32,
-    pub(crate) revision: i64,
-    pub(crate) keys: u64,
-    pub(crate) bytes: u64,
-}
-
 impl Format {
     /// The error of a command that has no output in this format.
     pub(crate) fn unsupported(self) -> Failure {
         let known = self.to_possible_value().expect("no format is left out");
-        Failure::new(Status::BadFeature, format_args!("{} not supported as output format", known.get_name()))
+        Failure::new(Status::BadFeature, format!("{} not supported as output format", known.get_name()))
     }
 }
 
 impl Style {
+    /// Appends a key or value as a line, in hexadecimal with `--hex`.
+    pub(crate) fn write_line(&self, bytes: &[u8], out: &mut Vec<u8>) {
+        if self.hex {
+            out.extend(go::hex(bytes).as_bytes())
+        } else {
+            out.extend(bytes)
+        }
+        out.push(b'\n');
+    }
+
     /// Formats a response. Fails if the format does not support this kind of response.
     pub(crate) fn render(&self, answer: &Answer<'_>) -> Result<Vec<u8>, Failure> {
         let mut out = Vec::new();

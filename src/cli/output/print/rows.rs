@@ -38,9 +38,9 @@ pub(super) fn rows(answer: &Answer<'_>) -> Option<Table> {
         }),
         Answer::Snapshot(found) => table_of_one(vec![
             ("Hash", format!("{:x}", found.hash)),
-            ("Revision", found.revision.to_string()),
-            ("Total Keys", found.keys.to_string()),
-            ("Total Size", go::size(found.bytes)),
+            ("Revision", found.revision.0.to_string()),
+            ("Total Keys", found.total_keys.to_string()),
+            ("Total Size", go::size(found.total_size)),
         ]),
         Answer::Invites(response) => table(&response.invites, invite::row),
         Answer::Accesses(response) => table(&response.accesses, access::row),

@@ -114,18 +114,10 @@ fn time_to_live(response: &LeaseTimeToLiveResponse, keys: bool, out: &mut Vec<u8
 }
 
 fn key_value(kv: &KeyValue, style: &Style, out: &mut Vec<u8>) {
-    let mut text = |bytes: &[u8]| {
-        if style.hex {
-            out.extend(go::hex(bytes).as_bytes())
-        } else {
-            out.extend(bytes)
-        }
-        out.push(b'\n');
-    };
     if !style.value_only {
-        text(&kv.key);
+        style.write_line(&kv.key, out);
     }
-    text(&kv.value);
+    style.write_line(&kv.value, out);
 }
 
 fn role(name: &str, permissions: &[Permission], out: &mut Vec<u8>) {
@@ -157,14 +149,10 @@ pub(super) fn event_name(kind: EventType) -> String {
 
 /// Formats an alarm in protobuf's text format, including the trailing space.
 fn alarm_text(member: &AlarmMember) -> String {
-    let mut text = String::new();
-    if member.member_id != 0 {
-        text += &format!("memberID:{} ", member.member_id);
-    }
+    let id = if member.member_id == 0 { String::new() } else { format!("memberID:{} ", member.member_id) };
     match member.alarm.name() {
-        Some("NONE") => {}
-        Some(name) => text += &format!("alarm:{name} "),
-        None => text += &format!("alarm:{:?} ", member.alarm),
+        Some("NONE") => id,
+        Some(name) => format!("{id}alarm:{name} "),
+        None => format!("{id}alarm:{:?} ", member.alarm),
     }
-    text
 }

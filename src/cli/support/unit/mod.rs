@@ -1,5 +1,5 @@
 //! Queries and controls this board's `solder.service` through `systemctl`. The submodules load the service's settings,
-//! replace its data directory, and wait for it after a restart.
+//! and wait for it after a restart.
 
 pub(crate) mod settings;
 pub(crate) mod waiting;
@@ -21,6 +21,7 @@ const UNIT: &str = "solder.service";
 const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,InvocationID,User,Group,Environment,\
                           ConfigurationDirectory,StateDirectory";
 
+/// The properties of `solder.service` at the time of `find`.
 pub(crate) struct Unit {
     /// The unit's `User=` and `Group=`, or empty if it sets none.
     pub(crate) user: String,
@@ -106,19 +107,18 @@ pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
         return SERVER_DOWN.with("is a server running there? `solder serve` starts one", "");
     };
     let last = if unit.status_text.is_empty() { String::new() } else { format!(" ({})", unit.status_text) };
-    match (unit.has_failed, unit.is_running) {
-        (true, _) => SERVER_DOWN.with(
+    let (details, fix) = match (unit.has_failed, unit.is_running) {
+        (true, _) => (
             format!("the solder service has failed{last}"),
             "fix that, then run `sudo systemctl restart solder`. The log: `sudo journalctl -u solder`",
         ),
-        (false, true) => SERVER_DOWN.with(
+        (false, true) => (
             format!("the solder service is starting, or listens elsewhere{last}"),
             "see `systemctl status solder`",
         ),
-        (false, false) => {
-            SERVER_DOWN.with("the solder service is stopped", "run `sudo systemctl start solder`")
-        }
-    }
+        (false, false) => ("the solder service is stopped".to_owned(), "run `sudo systemctl start solder`"),
+    };
+    SERVER_DOWN.with(details, fix)
 }
 
 fn state(shown: &BTreeMap<String, String>, ended: &str) -> State {
@@ -143,11 +143,8 @@ fn show() -> Result<BTreeMap<String, String>, String> {
 }
 
 fn systemctl(arguments: &[&str]) -> Result<String, String> {
-    let output = Command::new("systemctl")
-        .args(arguments)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| format!("cannot run systemctl: {error}"))?;
+    let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {

@@ -47,8 +47,7 @@ impl Unit {
 
     /// Loads the service's settings. `file` overrides the path of the config file.
     pub(crate) fn settings(&self, file: Option<&Path>) -> Result<Settings, String> {
-        let surroundings = self.surroundings(file)?;
-        config::resolve(&Flags::default(), &surroundings)
+        config::resolve(&Flags::default(), &self.surroundings(file)?)
     }
 
     fn surroundings(&self, file: Option<&Path>) -> Result<Surroundings, String> {

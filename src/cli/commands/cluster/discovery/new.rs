@@ -5,13 +5,13 @@ use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
 use solder_node::member;
 
-use crate::{Failure, Output, Session, values};
+use crate::{Failure, Session, values};
 
 #[derive(Args)]
 pub(crate) struct New {
     /// Number of boards that found the cluster together: 1 to 9. Others may join them later.
     #[arg(long, default_value_t = 3, value_name = "N")]
-    #[arg(value_parser = values::whole::<u8>(1..=i64::from(limits::DISCOVERY_SIZE_MAX)))]
+    #[arg(value_parser = values::integer::<u8>(1..=i64::from(limits::DISCOVERY_SIZE_MAX)))]
     size: u8,
 }
 
@@ -23,9 +23,8 @@ struct Made {
 
 pub(super) async fn run(arguments: &New, session: &Session) -> Result<(), Failure> {
     let answer = session.client.page("POST", &format!("/new?size={}", arguments.size)).await?;
-    let mut made = Made::parse(&answer).ok_or_else(|| {
-        Failure::error("the server's answer is no discovery URL: is it an older solder, or something else?")
-    })?;
+    let mut made = Made::parse(&answer)
+        .ok_or("the server's answer is no discovery URL: is it an older solder, or something else?")?;
     let mut warning = None;
     if made.is_of_this_board() {
         match seen_from_outside(&made, session).await {
@@ -35,16 +34,16 @@ pub(super) async fn run(arguments: &New, session: &Session) -> Result<(), Failur
     }
     let Made { host, token } = made;
     let secret = hex(member::draw());
-    Output::new().line(format_args!("http://{host}/{token}#{secret}"));
+    outln!("http://{host}/{token}#{secret}");
     if let Some(warning) = warning {
-        tell!("warning: {warning}");
+        errln!("warning: {warning}");
     }
     let (size, days) = (arguments.size, limits::DISCOVERY_TTL_S / 86_400);
     let boards = if size == 1 { "board" } else { "boards" };
-    tell!(
+    errln!(
         "Start `solder serve --discovery 'URL'` on {size} {boards}, within {days} days: then the URL expires."
     );
-    tell!(
+    errln!(
         "Anyone who has the URL can join the cluster: the part after the # is the secret, which was made here and never sent."
     );
     Ok(())

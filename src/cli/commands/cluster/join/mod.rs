@@ -69,10 +69,8 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
         Ok(Joined { said, not_replaced }) => {
             Output::new().line(&said);
             if let Some(old) = joining.aside.and_then(Aside::keep) {
-                tell!(
-                    "The data that this board had is in {}. Delete it once nothing in it is needed",
-                    old.display()
-                );
+                let old = old.display();
+                errln!("The data that this board had is in {old}. Delete it once nothing in it is needed");
             }
             not_replaced.map_or(Ok(()), |why| Err(Failure::error(why)))
         }
@@ -88,7 +86,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
             } else {
                 ""
             };
-            Err(Failure::error(format_args!("{why}\n{before} as they were before{advice}")))
+            Err(Failure::error(format!("{why}\n{before} as they were before{advice}")))
         }
     }
 }
@@ -147,7 +145,7 @@ fn how_to_join(url: Option<&str>, replaces: Option<&str>) -> Failure {
     let replace = replaces.map(|name| format!(" --replace '{name}'")).unwrap_or_default();
     Failure::new(
         Status::BadConnection,
-        format_args!(
+        format!(
             "Solder does not run as a service here, and a board joins when its server starts. Run\n  solder serve --discovery '{url}'{replace}"
         ),
     )

@@ -32,10 +32,7 @@ impl SettingsFile<'_> {
         let path = path.canonicalize().unwrap_or(path);
         let may_write = |path: &Path| access(path, Access::WRITE_OK).is_ok();
         if !path.ancestors().skip(1).find(|folder| folder.exists()).is_some_and(may_write) {
-            return Err(Failure::error(format_args!(
-                "{} is for root to change: run `sudo solder join`",
-                path.display()
-            )));
+            return Err(format!("{} is for root to change: run `sudo solder join`", path.display()).into());
         }
         let before = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -72,19 +69,16 @@ impl SettingsFile<'_> {
         value: &str,
         is_set: impl Fn(&Settings) -> bool,
     ) -> Result<(String, Settings), Failure> {
-        let of_file = |error: String| Failure::error(format_args!("{}: {error}", self.path.display()));
+        let of_file = |error: String| Failure::error(format!("{}: {error}", self.path.display()));
         let text = config::with_setting(before, key, value).map_err(of_file)?;
         self.write_new(text.as_bytes())?;
         let new = self.new_path();
         let settings = self.unit.settings(Some(&new)).and_then(|settings| {
-            if is_set(&settings) {
-                Ok(settings)
-            } else {
-                Err(format!(
-                    "SOLDER_{} in {ENVIRONMENT} is used instead of the settings file: remove it there",
-                    key.to_ascii_uppercase()
-                ))
-            }
+            let name = key.to_ascii_uppercase();
+            let overridden = format!(
+                "SOLDER_{name} in {ENVIRONMENT} is used instead of the settings file: remove it there"
+            );
+            if is_set(&settings) { Ok(settings) } else { Err(overridden) }
         });
         settings.map(|settings| (text, settings)).map_err(|error| {
             let _ = fs::remove_file(&new);
@@ -105,13 +99,12 @@ impl SettingsFile<'_> {
     }
 
     /// Writes the temporary file. Only root and the service can read it, because the URL contains a secret.
+    /// `system::write_whole` cannot set the group, and would rename the file before it is validated.
     fn write_new(&self, text: &[u8]) -> Result<(), Failure> {
-        let group = self.unit.group().ok_or_else(|| {
-            Failure::error(
-                "the group that the service runs as is unknown, so it could not read its settings: \
+        let group = self.unit.group().ok_or(
+            "the group that the service runs as is unknown, so it could not read its settings: \
                  start it once with `sudo systemctl start solder`, then run this again",
-            )
-        })?;
+        )?;
         let write = || {
             fs::create_dir_all(self.path.parent().unwrap_or(Path::new("/")))?;
             let new = self.new_path();
@@ -131,6 +124,6 @@ impl SettingsFile<'_> {
     }
 
     fn failed(&self, error: &io::Error) -> Failure {
-        Failure::error(format_args!("cannot write {}: {error}", self.path.display()))
+        Failure::error(format!("cannot write {}: {error}", self.path.display()))
     }
 }

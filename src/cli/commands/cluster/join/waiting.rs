@@ -45,9 +45,9 @@ pub(super) fn restart_and_wait(unit: &Unit, settings: &Settings, had_data: bool)
     let mut is_first = true;
     let tell = |why: &str| {
         if std::mem::take(&mut is_first) {
-            tell!("The board goes on by itself if this command is ended.");
+            errln!("The board goes on by itself if this command is ended.");
         }
-        tell!("{why}");
+        errln!("{why}");
     };
     Ok(waiting::until(unit, &restart, async || ask(&client, settings, had_data).await, tell)?)
 }
@@ -66,7 +66,7 @@ async fn ask(client: &Client, settings: &Settings, had_data: bool) -> Result<Ans
         Err(error) if lacks_login(&error) => {
             let said =
                 "This board is a member of the cluster. `solder --user NAME member list` shows all of them";
-            return Ok(Answer::Done(Joined::plain(said.to_owned())));
+            return Ok(Answer::Done(Joined { said: said.to_owned(), not_replaced: None }));
         }
         status => status?,
     };
@@ -80,7 +80,7 @@ async fn ask(client: &Client, settings: &Settings, had_data: bool) -> Result<Ans
     }
     if let Some(forming) = find(conditions::FORMING) {
         let said = format!("This board has begun the cluster. It is {forming}");
-        return Ok(Answer::Done(Joined::plain(said)));
+        return Ok(Answer::Done(Joined { said, not_replaced: None }));
     }
     let (list, is_own_view) = client.members().await?;
     if had_data
@@ -128,10 +128,10 @@ fn joined(
     let mut names: Vec<&str> = list.members.iter().map(|member| &*member.name).collect();
     names.sort_unstable();
     let said = format!("{} is a member of the cluster: {}", own.unwrap_or("This board"), names.join(", "));
-    let Some(name) = replaces else { return Joined::plain(said) };
+    let Some(name) = replaces else { return Joined { said, not_replaced: None } };
     if own == Some(name) {
         let free = not_replaced.map(|condition| format!("\n{condition}"));
-        return Joined::plain(said + &free.unwrap_or_default());
+        return Joined { said: said + &free.unwrap_or_default(), not_replaced: None };
     }
     let why = not_replaced.map(Condition::to_string).unwrap_or_else(|| {
         format!(
@@ -140,10 +140,4 @@ fn joined(
         )
     });
     Joined { said, not_replaced: Some(why) }
-}
-
-impl Joined {
-    fn plain(said: String) -> Joined {
-        Joined { said, not_replaced: None }
-    }
 }

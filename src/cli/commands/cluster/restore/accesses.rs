@@ -37,10 +37,9 @@ impl Choice {
             Some(names) => {
                 let names: Vec<String> = input::words(names).map(str::to_owned).collect();
                 match names.iter().find(|name| !known.contains(name)) {
-                    Some(unknown) => Err(Failure::error(format_args!(
-                        "there is no access {unknown}: there are {}",
-                        known.join(", ")
-                    ))),
+                    Some(unknown) => {
+                        Err(format!("there is no access {unknown}: there are {}", known.join(", ")).into())
+                    }
                     None => Ok(names),
                 }
             }

@@ -31,7 +31,7 @@ use solder_server::{config::Settings, run::member_options};
 use self::accesses::Choice;
 use super::snapshot::ca_copy;
 use crate::{
-    Failure, Output, child, store,
+    Failure, child, store,
     support::{
         data_dir::{self, Aside},
         failure::lacks_login,
@@ -54,7 +54,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let file = &arguments.file;
     let Some(unit) = Unit::find() else {
-        return Err(Failure::error(format_args!(
+        return Err(Failure::error(format!(
             "Solder does not run as a service here. To make a data directory of the snapshot, run\n  solder snapshot restore '{}' --data-dir DIR",
             file.display()
         )));
@@ -74,29 +74,20 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let _heard = child::stop_signals();
     let mut restoring =
         Restore { file, unit: &unit, settings: &settings, looked: &looked, saved_ca, owner, aside: None };
-    let done = restoring.run(&choice, &client);
-    let Restore { aside, .. } = restoring;
-    match done {
-        Ok(done) => {
-            let old = aside.and_then(Aside::keep);
-            Output::new().line(format_args!(
-                "restored: {} keys, as of revision {}",
-                done.keys, looked.head.revision.0
-            ));
-            remarks::tell(&done, &looked, &settings, old.as_deref());
-            Ok(())
-        }
-        Err(failure) => Err(undo(&unit, aside, failure, "restored")),
-    }
+    let done = match restoring.run(&choice, &client) {
+        Ok(done) => done,
+        Err(failure) => return Err(undo(&unit, restoring.aside, failure, "restored")),
+    };
+    let old = restoring.aside.and_then(Aside::keep);
+    outln!("restored: {} keys, as of revision {}", done.keys, looked.head.revision.0);
+    remarks::tell(&done, &looked, &settings, old.as_deref());
+    Ok(())
 }
 
 /// Checks that this user can replace the data directory, and returns the user and group of the service.
 fn owner_if_root(unit: &Unit, dir: &Path, command: &str) -> Result<(u32, u32), Failure> {
     if dir.parent().is_none_or(|above| access(above, Access::WRITE_OK).is_err()) {
-        return Err(Failure::error(format_args!(
-            "{} is for root to replace: run `sudo solder {command}`",
-            dir.display()
-        )));
+        return Err(format!("{} is for root to replace: run `sudo solder {command}`", dir.display()).into());
     }
     unit.owner(dir).ok_or_else(|| Failure::error("the user that the service runs as is unknown"))
 }
@@ -201,7 +192,7 @@ fn undo(unit: &Unit, aside: Option<Aside>, failure: Failure, verb: &str) -> Fail
         Ok(())
     };
     match roll_back() {
-        Ok(()) => Failure::error(format_args!("{why}\nNothing was {verb}: the data is as it was before")),
-        Err(other) => Failure::error(format_args!("{why}\nNothing was {verb}, and: {}", other.reason())),
+        Ok(()) => Failure::error(format!("{why}\nNothing was {verb}: the data is as it was before")),
+        Err(other) => Failure::error(format!("{why}\nNothing was {verb}, and: {}", other.reason())),
     }
 }

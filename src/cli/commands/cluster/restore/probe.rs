@@ -44,15 +44,11 @@ impl Prober {
                 [parse(&settings.advertise_peer_urls), settings.listen_peer.clone()].concat(),
             ),
         };
-        own_urls
-            .iter_mut()
-            .filter(|url| url.is_everywhere())
-            .for_each(|url| url.host = "localhost".to_owned());
-        Ok(Prober {
-            asker: Asker::new(tls, SystemTime::now)?,
-            own_urls,
-            has_ca_key: keys.map(|keys| keys.has_ca_key()),
-        })
+        for url in own_urls.iter_mut().filter(|url| url.is_everywhere()) {
+            url.host = "localhost".to_owned();
+        }
+        let has_ca_key = keys.map(|keys| keys.has_ca_key());
+        Ok(Prober { asker: Asker::new(tls, SystemTime::now)?, own_urls, has_ca_key })
     }
 
     /// Fails if this board's own server does not respond.
@@ -65,13 +61,12 @@ impl Prober {
 
     async fn ask(&self, member: &ListedMember) -> Board {
         let row = MemberRow::decode(&member.row).unwrap_or_default();
-        let state = self.asker.probe(&parse(&row.peer_urls), TIMEOUT).await.and_then(|(greeting, _)| {
-            if greeting.from == member.id {
-                Ok(greeting)
-            } else {
+        let state = match self.asker.probe(&parse(&row.peer_urls), TIMEOUT).await {
+            Ok((greeting, _)) if greeting.from != member.id => {
                 Err("another board has its address".to_owned())
             }
-        });
+            probed => probed.map(|(greeting, _)| greeting),
+        };
         let name = if row.name.is_empty() { format!("member {}", member.id) } else { row.name };
         Board { name, is_voter: !member.is_learner, state }
     }

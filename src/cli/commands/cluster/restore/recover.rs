@@ -22,7 +22,7 @@ use super::{
     serves, undo,
 };
 use crate::{
-    Failure, Output, child,
+    Failure, child,
     support::{
         data_dir::{self, Aside},
         prompt,
@@ -44,20 +44,20 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let unit = Unit::find().ok_or_else(|| {
-        Failure::error("Solder does not run as a service here. Stop the server, and start it once with --force-new-cluster")
-    })?;
+    let unit = Unit::find().ok_or(
+        "Solder does not run as a service here. Stop the server, and start it once with --force-new-cluster",
+    )?;
     let settings = unit.settings(None)?;
     let owner = owner_if_root(&unit, &settings.data_dir, "recover")?;
     let (client, prober) = (waiting::client(&settings)?, Prober::new(&settings)?);
 
     if !unit.is_running {
-        tell!("Starting the solder service, which knows the other boards.");
+        errln!("Starting the solder service, which knows the other boards.");
     }
     let start = if unit.is_running { Restart::default() } else { unit.restart()? };
     let unreachable = |why| ClientError::Unreachable(vec![("its peer port".to_owned(), why)]);
     let ask = async || prober.probe().await.map(Answer::Done).map_err(unreachable);
-    let probe = waiting::until(&unit, &start, ask, |why| tell!("{why}"))?;
+    let probe = waiting::until(&unit, &start, ask, |why| errln!("{why}"))?;
     let conditions = block_on(client.conditions()).unwrap_or_default();
     if let Some(replaced) = conditions.iter().find(|one| one.is(CLUSTER_REPLACED)) {
         return Err(Failure::error(replaced));
@@ -85,20 +85,19 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         waiting::until(&unit, &unit.restart()?, async || serves(&client, true).await, |_| {})?;
         Ok(tokens)
     });
-    match recovered {
-        Ok(tokens) => {
-            Output::new().line("recovered: this board is now a cluster of its own, and accepts writes");
-            if let Some(old) = backup.and_then(Aside::keep) {
-                tell!("A backup of the old data directory is in {}.", old.display());
-            }
-            advise(&probe, &tokens, prober.has_ca_key, &settings.data_dir);
-            Ok(())
-        }
-        Err(failure) => Err(undo(&unit, backup, failure, "recovered")),
+    let tokens = match recovered {
+        Ok(tokens) => tokens,
+        Err(failure) => return Err(undo(&unit, backup, failure, "recovered")),
+    };
+    outln!("recovered: this board is now a cluster of its own, and accepts writes");
+    if let Some(old) = backup.and_then(Aside::keep) {
+        errln!("A backup of the old data directory is in {}.", old.display());
     }
+    advise(&probe, &tokens, prober.has_ca_key, &settings.data_dir);
+    Ok(())
 }
 
-/// Refuses if recovery is not needed, or would discard data that is still within reach.
+/// Refuses if recovery is not needed, or would discard newer data on a reachable board.
 fn check(Probe { own, is_voter, others }: &Probe, is_unattended: bool) -> Result<(), Failure> {
     let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
     let voters = usize::from(*is_voter) + others.iter().filter(|board| board.is_voter).count();
@@ -122,18 +121,18 @@ fn check(Probe { own, is_voter, others }: &Probe, is_unattended: bool) -> Result
 }
 
 fn describe(Probe { own, others, .. }: &Probe) {
-    tell!("This board has the cluster's log up to entry {}. The other boards:", own.memory.last.index);
+    errln!("This board has the cluster's log up to entry {}. The other boards:", own.memory.last.index);
     for Board { name, state, .. } in others {
         match state.as_ref().map(|state| state.memory.last) {
             Ok(last) if last > own.memory.last => {
-                tell!("  {name}: running, with NEWER data (entry {}). Recover there to keep it", last.index)
+                errln!("  {name}: running, with NEWER data (entry {}). Recover there to keep it", last.index)
             }
-            Ok(_) => tell!("  {name}: running, with no newer data. It will have to join again"),
-            Err(why) => tell!("  {name}: unreachable ({why})"),
+            Ok(_) => errln!("  {name}: running, with no newer data. It will have to join again"),
+            Err(why) => errln!("  {name}: unreachable ({why})"),
         }
     }
-    tell!("Writes that only the other boards have received will be lost, even if they were acknowledged.");
-    tell!(
+    errln!("Writes that only the other boards have received will be lost, even if they were acknowledged.");
+    errln!(
         "Pending device commands will be dropped. If the other boards are still running, the cluster will split in two."
     );
 }
@@ -151,8 +150,7 @@ fn convert(
     let known = Predecessor::of(dir).map_err(Failure::error)?.map(|old| old.inherited.accesses());
     let tokens = choice.of(&known.unwrap_or_default(), true)?;
     *backup = Some(data_dir::replace(dir, owner, |new| {
-        copy(dir, new)
-            .map_err(|error| Failure::error(format_args!("cannot copy {}: {error}", dir.display())))?;
+        copy(dir, new).map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
         let options = member::Options { data_dir: new.to_owned(), ..member_options(settings) };
         member::recover(&options, &tokens).map_err(Failure::error)
     })?);
@@ -174,28 +172,26 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 
 fn advise(probe: &Probe, tokens: &[String], has_ca_key: Option<bool>, dir: &Path) {
     if !tokens.is_empty() {
-        tell!("These access tokens are still valid: {}.", tokens.join(", "));
-        tell!(
+        errln!("These access tokens are still valid: {}.", tokens.join(", "));
+        errln!(
             "  A token that was revoked recently may be among them. Revoke it again with `solder access revoke NAME`."
         );
     }
     if !tokens.is_empty() && has_ca_key == Some(false) {
-        tell!("This board did not have the CA key, so it has made a new CA:");
-        tell!(
+        errln!("This board did not have the CA key, so it has made a new CA:");
+        errln!(
             "  Laptops with `solder login` keep working. If one reports a certificate error, give it a new token with `solder access new NAME`."
         );
-        tell!(
+        errln!(
             "  Phones and browsers must accept the new certificate. One that has never opened this board needs a new token."
         );
-        tell!(
-            "  curl and other programs need the new CA certificate, {}.",
-            member::tls_dir(dir).join("ca.crt").display()
-        );
+        let ca = member::tls_dir(dir).join("ca.crt");
+        errln!("  curl and other programs need the new CA certificate, {}.", ca.display());
     }
     let names: Vec<&str> = probe.others.iter().map(|board| &*board.name).collect();
     let how = match has_ca_key {
         Some(_) => "run `solder invite` here, then `sudo solder join --fresh` on that board",
         None => "run `solder member add` here, then start that board with an empty data directory",
     };
-    tell!("To add a board again ({}), {how}.", names.join(", "));
+    errln!("To add a board again ({}), {how}.", names.join(", "));
 }

@@ -12,18 +12,18 @@ use super::Done;
 
 pub(super) fn tell(done: &Done, looked: &Looked, settings: &Settings, old: Option<&Path>) {
     if let Some(old) = old {
-        tell!("The data from before is in {}. Delete it once nothing in it is needed", old.display());
+        errln!("The data from before is in {}. Delete it once nothing in it is needed", old.display());
     }
     if done.waits {
-        tell!(
+        errln!(
             "The cluster serves once a majority of the boards in --initial-cluster is restored from the same snapshot"
         );
     }
     if !done.accesses.is_empty() {
-        tell!("These accesses are still valid: {}", done.accesses.join(", "));
+        errln!("These accesses are still valid: {}", done.accesses.join(", "));
     }
     if !done.lost_accesses.is_empty() {
-        tell!(
+        errln!(
             "These accesses are no longer valid: {}. `solder access new NAME` makes new ones",
             done.lost_accesses.join(", ")
         );
@@ -33,28 +33,31 @@ pub(super) fn tell(done: &Done, looked: &Looked, settings: &Settings, old: Optio
     // Boards listed in `--initial-cluster` do not rejoin. Each is restored separately.
     if !others.is_empty() && settings.initial_cluster.len() <= 1 {
         let urls = if done.has_ca { "" } else { "; earlier URLs are no longer valid" };
-        tell!(
+        errln!(
             "Other boards have to join again: {}. On each, run `sudo solder join --fresh` with the URL that `solder invite` prints \
              here{urls}",
             others.join(", ")
         );
     }
-    for line in services(done, looked, settings) {
-        tell!("{line}");
+    let commands = services(done, looked, settings).join("\n");
+    if !commands.is_empty() {
+        errln!(
+            "This board served more than its settings say. To add it again, with the checks that it had, run\n{commands}"
+        );
     }
 }
 
 fn tell_users(done: &Done, looked: &Looked) {
     let saved = member::users_of(&looked.members);
     match &done.users {
-        None if !saved.is_empty() => tell!(
+        None if !saved.is_empty() => errln!(
             "The users and passwords are those of the backup: {}. Delete those that were deleted since: `solder user delete NAME`",
             saved.join(", ")
         ),
         Some(present) => {
             let deleted: Vec<String> = saved.into_iter().filter(|name| !present.contains(name)).collect();
             if !deleted.is_empty() {
-                tell!("These users were deleted since the backup, and stay deleted: {}", deleted.join(", "));
+                errln!("These users were deleted since the backup, and stay deleted: {}", deleted.join(", "));
             }
         }
         None => {}
@@ -82,13 +85,5 @@ fn services(done: &Done, looked: &Looked, settings: &Settings) -> Vec<String> {
         let port = Instance::parse(&record.value)?.port;
         is_missing.then(|| format!("  solder service add {service} --port {port}"))
     });
-    let mut lines: Vec<String> = own.collect();
-    if !lines.is_empty() {
-        lines.insert(
-            0,
-            "This board served more than its settings say. To add it again, with the checks that it had, run"
-                .into(),
-        );
-    }
-    lines
+    own.collect()
 }

@@ -4,10 +4,7 @@
 //! join the cluster. So a server never sends it to a client, not even over TLS or on the same board, where any user or
 //! program could request it.
 
-use std::{
-    ffi::OsString,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use solder_base::types::{Bytes, ClusterId, MemberRow, hex};
 use solder_core::snapshot;
@@ -17,9 +14,7 @@ use crate::{Failure, say, support::unit};
 
 /// The file for a snapshot's CA.
 pub(crate) fn path(snapshot: &Path) -> PathBuf {
-    let mut name = OsString::from(snapshot);
-    name.push(".authority");
-    PathBuf::from(name)
+    super::with_suffix(snapshot, ".authority")
 }
 
 /// A CA, and the key by which the cluster identifies the member that has it.
@@ -52,7 +47,7 @@ pub(super) fn keep(held: Option<&Held>, snapshot: &Path) -> Result<(), Failure> 
     }
     let path = path(snapshot);
     copy.write(&path).map_err(Failure::error)?;
-    say(format_args!(
+    say(format!(
         "CA saved at {}: keep this file secret, because anyone who has it can join the cluster",
         path.display()
     ))
@@ -70,11 +65,9 @@ pub(super) fn tell(snapshot: &Path, cluster: ClusterId) {
     }
     match CaCopy::read(&path) {
         Ok(copy) if copy.cluster() == cluster => {
-            tell!("{} has the CA of its cluster: SHA-256 {}", path.display(), hex(copy.pin()));
+            errln!("{} has the CA of its cluster: SHA-256 {}", path.display(), hex(copy.pin()));
         }
-        Ok(copy) => {
-            tell!("{} has the CA of another cluster, {}", path.display(), copy.cluster())
-        }
-        Err(wrong) => tell!("{wrong}"),
+        Ok(copy) => errln!("{} has the CA of another cluster, {}", path.display(), copy.cluster()),
+        Err(wrong) => errln!("{wrong}"),
     }
 }

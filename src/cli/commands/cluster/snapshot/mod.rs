@@ -6,6 +6,7 @@ use std::{
     ffi::OsString,
     fs::{self, File},
     io::{self, BufWriter, IsTerminal as _, Write},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -21,7 +22,7 @@ use solder_core::snapshot::{self, Content};
 use solder_node::member::{self, Inherited};
 use solder_server::{config, run::member_options};
 
-use crate::{Answer, Failure, Output, Session, Status, go, output::print::Snapshot};
+use crate::{Answer, Failure, Session, Status, go};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -86,7 +87,7 @@ pub(crate) struct Restore {
 pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
     match command {
         Command::Save { file: None, .. } => Err(Failure::bad_arguments("snapshot save expects one argument")),
-        Command::Save { file: Some(file), .. } if file.is_dir() => Err(Failure::bad_arguments(format_args!(
+        Command::Save { file: Some(file), .. } if file.is_dir() => Err(Failure::bad_arguments(format!(
             "{} is a directory: name a file in it, such as {}",
             file.display(),
             file.join("solder.snapshot").display()
@@ -106,13 +107,7 @@ pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failu
         }
         Command::Status { file } => {
             let found = snapshot::verify(&file, false).map_err(Failure::error)?;
-            let answer = Snapshot {
-                hash: found.hash,
-                revision: found.revision.0,
-                keys: found.total_keys,
-                bytes: found.total_size,
-            };
-            session.print(&Answer::Snapshot(&answer))?;
+            session.print(&Answer::Snapshot(&found))?;
             ca_copy::tell(&file, found.cluster);
             Ok(())
         }
@@ -141,10 +136,10 @@ fn restore(arguments: Restore) -> Result<(), Failure> {
     };
     let restored = member::restore(&arguments.file, &options, how).map_err(Failure::error)?;
     let directory = options.data_dir.display();
-    Output::new().line(format_args!("{directory} holds the snapshot, at revision {}", restored.revision.0));
+    outln!("{directory} holds the snapshot, at revision {}", restored.revision.0);
     tell_what_is_valid_again(&arguments.file, copy.is_some());
     if copy.is_none() && ca_copy::path(&arguments.file).exists() {
-        tell!(
+        errln!(
             "{} was not used, so the new cluster has a new CA: it accepts no boards and URLs of the old one. To keep the old \
              CA, restore with --with-authority",
             ca_copy::path(&arguments.file).display()
@@ -156,7 +151,7 @@ fn restore(arguments: Restore) -> Result<(), Failure> {
 /// Downloads a snapshot. If `ca_copy` holds a proof of the CA key, the snapshot also includes the invitations.
 async fn save(file: &Path, ca_copy: Option<Bytes>, session: &Session) -> Result<(), Failure> {
     if session.endpoints().len() > 1 && !session.has_login() {
-        return Err(Failure::bad_arguments(format_args!(
+        return Err(Failure::bad_arguments(format!(
             "snapshot must be requested to one selected node, not multiple [{}]",
             session.endpoint_list()
         )));
@@ -174,8 +169,12 @@ async fn save(file: &Path, ca_copy: Option<Bytes>, session: &Session) -> Result<
     Ok(())
 }
 
+fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
+    OsString::from_iter([file.as_os_str(), suffix.as_ref()]).into()
+}
+
 fn saved(file: &Path) {
-    Output::new().line(format_args!("Snapshot saved at {}", file.display()));
+    outln!("Snapshot saved at {}", file.display());
 }
 
 const HASH_BYTES: usize = 32;
@@ -193,22 +192,16 @@ struct Download {
 
 impl Download {
     fn begin(file: &Path) -> Result<Download, Failure> {
-        let mut name = OsString::from(file);
-        name.push(".part");
-        let partial = PathBuf::from(name);
-        let file = create(&partial).map_err(|error| {
+        let partial = with_suffix(file, ".part");
+        // Only the owner may read the file: values may be secrets.
+        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial);
+        let file = file.map_err(|error| {
             let path = partial.display();
-            Failure::new(Status::Interrupted, format_args!("could not open {path} ({})", go::reason(&error)))
+            Failure::new(Status::Interrupted, format!("could not open {path} ({})", go::reason(&error)))
         })?;
         let progress = Progress { told: io::stderr().is_terminal().then(Instant::now), bytes: 0 };
-        Ok(Download {
-            partial,
-            file: BufWriter::new(file),
-            hash: Context::new(&SHA256),
-            last: Vec::new(),
-            progress,
-            done: false,
-        })
+        let (file, hash) = (BufWriter::new(file), Context::new(&SHA256));
+        Ok(Download { partial, file, hash, last: Vec::new(), progress, done: false })
     }
 
     fn take(&mut self, piece: &SnapshotResponse) -> Result<(), Failure> {
@@ -234,7 +227,7 @@ impl Download {
     }
 
     fn lost(&self, error: &io::Error) -> Failure {
-        Failure::error(format_args!("cannot write {}: {}", self.partial.display(), go::reason(error)))
+        Failure::error(format!("cannot write {}: {}", self.partial.display(), go::reason(error)))
     }
 }
 
@@ -246,12 +239,6 @@ impl Drop for Download {
             let _ = fs::remove_file(&self.partial);
         }
     }
-}
-
-/// Only the owner may read the file: values may be secrets.
-fn create(path: &Path) -> io::Result<File> {
-    use std::os::unix::fs::OpenOptionsExt as _;
-    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
 /// Shows the progress of a download if standard error is a terminal.
@@ -295,6 +282,6 @@ fn tell_what_is_valid_again(file: &Path, has_ca: bool) {
     let lines: Vec<String> =
         valid.map(|(kind, names, how)| format!("  {kind}: {}   (`{how}`)", names.join(", "))).collect();
     if !lines.is_empty() {
-        tell!("Valid again as in the backup, so end what was ended since:\n{}", lines.join("\n"));
+        errln!("Valid again as in the backup, so end what was ended since:\n{}", lines.join("\n"));
     }
 }

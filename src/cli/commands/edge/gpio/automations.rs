@@ -43,13 +43,13 @@ pub(crate) struct WireArguments {
     #[arg(long, value_name = "EVENT", requires = "toggle", conflicts_with = "invert", value_parser = Gesture::parse)]
     on: Option<Gesture>,
     /// Switch the output on with a press, and off this long after its end.
-    #[arg(long, value_name = "DURATION", value_parser = values::some_time)]
+    #[arg(long, value_name = "DURATION", value_parser = values::nonzero_duration)]
     hold: Option<Duration>,
     /// Treat the input as pressed while it is off.
     #[arg(long)]
     invert: bool,
     /// Ignore the input for this time after each change.
-    #[arg(long, value_name = "DURATION", value_parser = values::time)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     debounce: Option<Duration>,
     /// Set the output to off or on, or hold its level, while the input has failed or its board is offline.
     #[arg(long, value_name = "off|on|hold", conflicts_with = "toggle", value_parser = IfUnknown::parse)]
@@ -68,10 +68,10 @@ pub(crate) struct WireArguments {
     #[arg(long, value_name = "NUMBER", requires = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Limit::parse)]
     until: Option<Limit>,
     /// Keep the output on for at least this time.
-    #[arg(long, value_name = "DURATION", requires = "limit", help_heading = THRESHOLD, value_parser = values::time)]
+    #[arg(long, value_name = "DURATION", requires = "limit", help_heading = THRESHOLD, value_parser = values::duration)]
     min_on: Option<Duration>,
     /// Keep the output off for at least this time.
-    #[arg(long, value_name = "DURATION", requires = "limit", help_heading = THRESHOLD, value_parser = values::time)]
+    #[arg(long, value_name = "DURATION", requires = "limit", help_heading = THRESHOLD, value_parser = values::duration)]
     min_off: Option<Duration>,
     /// Keep the output off unless a device has this state, for example 'attic/window off'.
     #[arg(long = "while", value_name = "CONDITION", requires = "limit", help_heading = THRESHOLD, value_parser = Gate::parse)]
@@ -147,10 +147,10 @@ pub(super) fn print(
 }
 
 fn describe(Progress { wants, until, note }: &Progress) -> String {
-    match () {
-        () if !note.is_empty() => format!("wants {wants}: {note}"),
-        () if until.is_empty() => wants.clone(),
-        () => format!("{wants} until {until}"),
+    match (note.is_empty(), until.is_empty()) {
+        (false, _) => format!("wants {wants}: {note}"),
+        (true, true) => wants.clone(),
+        (true, false) => format!("{wants} until {until}"),
     }
 }
 
@@ -235,7 +235,7 @@ pub(super) async fn schedule(
         match (windows.iter().position(is_same), change.remove) {
             (None, false) => windows.push(window),
             (None, true) => {
-                return Err(Failure::error(format_args!("{} has no window {window}", key.output)));
+                return Err(Failure::error(format!("{} has no window {window}", key.output)));
             }
             (Some(at), true) => _ = windows.remove(at),
             (Some(_), false) => {}
@@ -277,14 +277,14 @@ impl Key {
 
     fn missing(&self) -> Failure {
         match self.part.input() {
-            Some(input) => Failure::error(format_args!("{input} is not wired to {}", self.output)),
-            None => Failure::error(format_args!("{} has no schedule", self.output)),
+            Some(input) => Failure::error(format!("{input} is not wired to {}", self.output)),
+            None => Failure::error(format!("{} has no schedule", self.output)),
         }
     }
 
     fn automation(&self) -> Result<Automation, Failure> {
         let invalid =
-            |error| Failure::error(format_args!("the stored automation is not valid, so remove it: {error}"));
+            |error| Failure::error(format!("the stored automation is not valid, so remove it: {error}"));
         Automation::parse(&self.part, self.value.as_ref().ok_or_else(|| self.missing())?).map_err(invalid)
     }
 
@@ -302,11 +302,11 @@ impl Key {
             if session.client.delete_range(&request).await?.deleted == 0 {
                 return Err(self.missing());
             }
-            Output::new().line(format_args!("{source} no longer switches {output}"));
+            outln!("{source} no longer switches {output}");
             if let Ok(Automation { rule: Rule::Wire(wire), .. }) = self.automation()
                 && matches!(wire.trigger, Trigger::Follow | Trigger::Toggle)
             {
-                tell!("{output} keeps its level. To switch it off, run `solder gpio set {output} off`.");
+                errln!("{output} keeps its level. To switch it off, run `solder gpio set {output} off`.");
             }
             return Ok(());
         };
@@ -320,7 +320,7 @@ impl Key {
         let is_momentary = state.is_some_and(|state| state.momentary);
         let wire = if let Rule::Wire(wire) = automation.rule { Some(wire) } else { None };
         if is_momentary && wire.is_some_and(|wire| wire.if_unknown.is_some()) {
-            return Err(Failure::error(format_args!(
+            return Err(Failure::error(format!(
                 "{output} is momentary, so only presses switch it. Leave out --if-unknown"
             )));
         }
@@ -331,12 +331,12 @@ impl Key {
                 "another client has just changed this automation. Check it, and try again",
             ));
         }
-        Output::new().line(format_args!("{source} switches {output}: {text}"));
+        outln!("{source} switches {output}: {text}");
         let is_other_kind =
             |other: &String| (Part::of_source(other) == Part::Schedule) != (self.part == Part::Schedule);
         let has_both = wire.is_none() && state.is_some_and(|state| state.progress.keys().any(is_other_kind));
         if has_both && !automation.is_paused {
-            tell!(
+            errln!(
                 "{output} has a schedule and a threshold. The threshold takes over an hour after each change of the schedule."
             );
         }
@@ -344,7 +344,7 @@ impl Key {
             && !is_momentary
             && !automation.is_paused
         {
-            tell!(
+            errln!(
                 "If {source} fails or goes offline, {output} will hold its level. Add --if-unknown off to switch it off instead."
             );
         }

@@ -5,7 +5,7 @@ use solder_edge::devices::drive_to_safe_levels;
 use solder_node::member::is_in_use;
 
 use super::run_device::service_settings;
-use crate::{Failure, Output};
+use crate::Failure;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -22,23 +22,23 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         ("config-file", arguments.config_file.clone()),
         ("data-dir", arguments.data_dir.clone()),
     ])
-    .inspect_err(|_| tell!("Warning: no output was switched, so some may still be on. Correct the config file, and run this again."))?;
+    .inspect_err(|_| errln!("Warning: no output was switched, so some may still be on. Correct the config file, and run this again."))?;
     let Some(devices) = &settings.devices else { return Ok(()) };
     let data_dir = settings.data_dir.display();
     if is_in_use(&settings.data_dir) {
-        return Err(Failure::error(format_args!(
+        return Err(Failure::error(format!(
             "a server is running in {data_dir}. Use `solder gpio set`, or stop the server"
         )));
     }
     if !settings.data_dir.is_dir() {
-        tell!(
+        errln!(
             "Warning: {data_dir} does not exist, so running timers are not known. Pass the server's --data-dir."
         );
     }
     let mut failed = Vec::new();
     for (name, result) in drive_to_safe_levels(devices, &settings.data_dir) {
         match result {
-            Ok(level) => Output::new().line(format_args!("{name} is {level}")),
+            Ok(level) => outln!("{name} is {level}"),
             Err(error) if !devices.devices.contains_key(&name) => {
                 failed.push(format!("{name} may still be on: it is not in the config file, and cannot be driven as a line ({error})"));
             }

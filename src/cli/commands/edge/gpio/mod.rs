@@ -1,6 +1,9 @@
 //! `solder gpio`: reads and switches the devices and GPIO lines of any board.
+//!
+//! This folder also has the other commands that need the `gpio` feature: `fail-safe` and `run-device`.
 
 mod automations;
+mod compat;
 pub(crate) mod fail_safe;
 mod list;
 pub(crate) mod run_device;
@@ -11,13 +14,11 @@ use std::time::Duration;
 use clap::Subcommand;
 use solder_base::input;
 use solder_control::device::{Action, Health, Overview, State};
-use solder_edge::devices::find;
+use solder_edge::devices::{check_hardware, find};
+use solder_server::config::{self, Flags, Surroundings};
 
-use self::{
-    automations::{ScheduleArguments, WireArguments},
-    server::Devices,
-};
-use crate::{Failure, Format, Output, Session, say, values};
+use self::server::Devices;
+use crate::{Failure, Format, Session, say, values};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -40,7 +41,7 @@ pub(crate) enum Command {
         #[arg(long)]
         when_back: bool,
         /// Keep the level for this time, for example 10min. Then the output goes off, or its automation takes over.
-        #[arg(long = "for", value_name = "DURATION", value_parser = values::some_time)]
+        #[arg(long = "for", value_name = "DURATION", value_parser = values::nonzero_duration)]
         duration: Option<Duration>,
     },
     /// Trigger a momentary output once. Its config sets the length of the pulse.
@@ -54,9 +55,9 @@ pub(crate) enum Command {
         device: String,
     },
     /// Let an input or a sensor switch an output on any board.
-    Wire(WireArguments),
+    Wire(automations::WireArguments),
     /// Switch an output on during a daily window. Run it again to add more windows.
-    Schedule(ScheduleArguments),
+    Schedule(automations::ScheduleArguments),
     /// List all wires, thresholds and schedules, with their next change.
     Automations {
         /// Only those for outputs of this board.
@@ -72,7 +73,7 @@ pub(crate) enum Command {
         /// BOARD/NAME of an input.
         device: String,
         /// How long it is held.
-        #[arg(long = "for", value_name = "DURATION", default_value = "200ms", value_parser = values::time)]
+        #[arg(long = "for", value_name = "DURATION", default_value = "200ms", value_parser = values::duration)]
         held: Duration,
     },
 }
@@ -90,11 +91,9 @@ pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failu
     let devices = Devices { session };
     match command {
         Command::List { board } => list::print(&devices.overview().await?, board.as_deref(), session),
-        Command::Wires { board } => {
-            automations::print(&devices.overview().await?, board.as_deref(), false, session)
-        }
-        Command::Automations { board } => {
-            automations::print(&devices.overview().await?, board.as_deref(), true, session)
+        Command::Wires { ref board } | Command::Automations { ref board } => {
+            let is_all = matches!(command, Command::Automations { .. });
+            automations::print(&devices.overview().await?, board.as_deref(), is_all, session)
         }
         Command::Get { device } => get(&device, &devices.overview().await?, session),
         Command::Set { device, value, when_back, duration } => {
@@ -122,7 +121,7 @@ pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failu
 
 /// Prints notes, such as references to missing devices, to standard error. They are easy to overlook in a list.
 fn tell<'a>(notes: impl IntoIterator<Item = &'a str>) {
-    notes.into_iter().for_each(|note| tell!("Note: {note}"));
+    notes.into_iter().for_each(|note| errln!("Note: {note}"));
 }
 
 /// Converts a failed device lookup. A malformed name is a usage error. An unknown name is an ordinary error, because
@@ -135,7 +134,7 @@ fn get(given: &str, overview: &Overview, session: &Session) -> Result<(), Failur
     tell(overview.notes.iter().map(String::as_str));
     let device = find(given, overview).map_err(unknown)?;
     let Some(state) = overview.devices.get(&device.to_string()) else {
-        return Err(Failure::error(format_args!("{device} is a free line")));
+        return Err(Failure::error(format!("{device} is a free line")));
     };
     if session.style.format == Format::Json {
         return say(serde_json::to_string(state).expect("texts and numbers"));
@@ -143,10 +142,10 @@ fn get(given: &str, overview: &Overview, session: &Session) -> Result<(), Failur
     match state.health {
         Health::Healthy => say(with_unit(state)),
         Health::Away if state.is_known() => {
-            Err(Failure::error(format_args!("{device} was {} last: {}", with_unit(state), state.reason)))
+            Err(Failure::error(format!("{device} was {} last: {}", with_unit(state), state.reason)))
         }
         Health::Failed | Health::Away => {
-            Err(Failure::error(format_args!("{device} has no state: {}", state.reason)))
+            Err(Failure::error(format!("{device} has no state: {}", state.reason)))
         }
     }
 }
@@ -157,4 +156,13 @@ fn with_unit(state: &State) -> String {
     } else {
         format!("{} {}", state.state, state.unit)
     }
+}
+
+/// Lists the hardware that the configured devices need but this machine lacks, as comments to print after the settings.
+/// Missing hardware is only a warning: the server starts anyway, and the config may be meant for another machine.
+pub(crate) fn hardware_warnings(flags: &Flags, surroundings: &Surroundings) -> Result<String, String> {
+    let settings = config::resolve(flags, surroundings)?;
+    let faults = settings.devices.iter().flat_map(check_hardware);
+    let faults: String = faults.map(|fault| format!("# warning: {}\n", fault.replace('\n', " "))).collect();
+    Ok(if faults.is_empty() { faults } else { format!("\n# This machine\n{faults}") })
 }

@@ -48,16 +48,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         return say(answer(&settings, &arguments.device, arguments.level.as_deref())?);
     }
     let mut request = String::new();
-    io::stdin()
-        .lock()
-        .take(REQUEST_BYTES_MAX)
-        .read_line(&mut request)
-        .map_err(|error| Failure::error(format_args!("standard input cannot be read: {error}")))?;
+    let read = io::stdin().lock().take(REQUEST_BYTES_MAX).read_line(&mut request);
+    read.map_err(|error| format!("standard input cannot be read: {error}"))?;
     exit_with_server();
     let (device, level) = request.trim().split_once(' ').unwrap_or((request.trim(), ""));
     let answer = answer(&settings, device, Some(level).filter(|level| !level.is_empty()));
     if let Err(error) = &answer {
-        tell!("{device}: {error}");
+        errln!("{device}: {error}");
     }
     say(write_answer(&answer).trim_end())
 }

@@ -3,12 +3,12 @@
 use solder_base::input;
 use solder_client::rpc::{Compare, CompareOperand, CompareResult, CompareTarget};
 
-use crate::{Failure, Status, go};
+use crate::{Failure, go};
 
 pub(super) fn parse(line: &[u8]) -> Result<Compare, Failure> {
     const RIGHT: &str =
         "write for example value(\"lamp\") = \"on\", with a blank on each side of =, !=, > or <";
-    let invalid = |text: String| Failure::new(Status::InvalidInput, format_args!("{text}: {RIGHT}"));
+    let invalid = |text: String| Failure::invalid_input(format!("{text}: {RIGHT}"));
     let shown = String::from_utf8_lossy(line);
     let Some(open) = line.iter().position(|byte| *byte == b'(') else {
         return Err(invalid(format!("malformed comparison: {shown}")));
@@ -73,12 +73,8 @@ impl Parts {
 
     fn shown(&self) -> String {
         let text = |part: &Option<Vec<u8>>| go::quote(part.as_deref().unwrap_or_default());
-        format!(
-            "({}) {} {}",
-            text(&self.key),
-            self.operator.as_deref().unwrap_or_default(),
-            text(&self.value)
-        )
+        let operator = self.operator.as_deref().unwrap_or_default();
+        format!("({}) {operator} {}", text(&self.key), text(&self.value))
     }
 }
 

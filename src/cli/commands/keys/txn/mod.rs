@@ -17,7 +17,7 @@ use clap::Args;
 use solder_client::rpc::TxnRequest;
 
 use self::script::Script;
-use crate::{Answer, Failure, Output, Session, Status, go};
+use crate::{Answer, Failure, Output, Session, go};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -31,12 +31,12 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
     let input: Box<dyn BufRead> = match &arguments.file {
         None => Box::new(io::stdin().lock()),
-        Some(file) => Box::new(BufReader::new(File::open(file).map_err(|error| {
-            Failure::new(
-                Status::InvalidInput,
-                format_args!("cannot read {}: {}", file.display(), go::reason(&error)),
-            )
-        })?)),
+        Some(file) => {
+            let unreadable = |error| {
+                Failure::invalid_input(format!("cannot read {}: {}", file.display(), go::reason(&error)))
+            };
+            Box::new(BufReader::new(File::open(file).map_err(unreadable)?))
+        }
     };
     let is_file = arguments.file.is_some() || is_file(io::stdin());
     let script = Script::new(input, arguments.interactive, is_file);
@@ -74,6 +74,7 @@ fn read(mut script: Script<'_>, prompt: &mut dyn FnMut(&str)) -> Result<TxnReque
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Status;
     use solder_client::rpc::{Compare, CompareOperand, CompareResult, CompareTarget, PutRequest, RequestOp};
 
     fn parsed(text: &str) -> Result<TxnRequest, (Status, String)> {

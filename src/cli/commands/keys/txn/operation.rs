@@ -5,7 +5,7 @@ use solder_client::rpc::RequestOp;
 
 use super::words;
 use crate::{
-    Failure, Status,
+    Failure,
     commands::keys::{del, get, put},
     support::flags,
     values,
@@ -20,21 +20,19 @@ enum Operation {
 }
 
 pub(super) fn parse(line: &[u8]) -> Result<RequestOp, Failure> {
-    let invalid = |text: String| Failure::new(Status::InvalidInput, text);
     let shown = String::from_utf8_lossy(line);
-    let mut words = words::split(line).ok_or_else(|| invalid("invalid syntax".into()))?;
+    let mut words = words::split(line).ok_or_else(|| Failure::invalid_input("invalid syntax"))?;
     if words.len() < 2 {
-        return Err(invalid(format!("invalid txn compare request: {shown}")));
+        return Err(Failure::invalid_input(format!("invalid txn compare request: {shown}")));
     }
     words[0].make_ascii_lowercase();
     let command = values::read_as_settings(Operation::command());
     let words = flags::plain_dashes(words.into_iter(), &command);
     let command = values::allow_dashes(command, &words);
     let matches = command.try_get_matches_from(words);
-    let operation = matches
-        .and_then(|matches| Operation::from_arg_matches(&matches))
-        .map_err(|_| {
-            invalid(format!(
+    let parsed = matches.and_then(|matches| Operation::from_arg_matches(&matches));
+    let operation = parsed.map_err(|_| {
+            Failure::invalid_input(format!(
                 "invalid txn request: {shown}: write put KEY VALUE, get KEY or del KEY, with \"quotation marks\" around what has blanks"
             ))
         })?;

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, io::BufRead};
 use solder_base::input::{self, Line, Lines};
 
 use super::words;
-use crate::{Failure, Status};
+use crate::Failure;
 
 pub(super) struct Script<'a> {
     lines: Lines<Box<dyn BufRead + 'a>>,
@@ -32,7 +32,7 @@ impl<'a> Script<'a> {
         loop {
             let Some(line) = self.statement()?.filter(|line| may_end || !line.is_cut) else {
                 let text = "EOF: an empty line has to end each of the three parts";
-                return if may_end { Ok(items) } else { Err(invalid(text.into())) };
+                return if may_end { Ok(items) } else { Err(Failure::invalid_input(text)) };
             };
             match input::straight_quotes(&line.text).trim() {
                 "" => return Ok(items),
@@ -70,7 +70,7 @@ impl<'a> Script<'a> {
     fn line(&mut self) -> Result<Option<Line>, Failure> {
         match self.ahead.pop_front() {
             Some(line) => Ok(Some(line)),
-            None => self.lines.next().map_err(invalid),
+            None => self.lines.next().map_err(Failure::invalid_input),
         }
     }
 }
@@ -78,8 +78,4 @@ impl<'a> Script<'a> {
 /// Error messages repeat the statement, which may have several lines.
 fn in_one_line(failure: Failure) -> Failure {
     Failure { line: failure.line.map(|line| line.replace('\n', "\\n")), ..failure }
-}
-
-fn invalid(text: String) -> Failure {
-    Failure::new(Status::InvalidInput, text)
 }

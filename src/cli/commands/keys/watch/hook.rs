@@ -17,6 +17,7 @@ use crate::{
     support::backoff::{Backoff, RERUN, chance},
 };
 
+/// The user's command, and its scheduled runs.
 pub(super) struct Hook {
     /// The program and its arguments, or empty if there is no command.
     command: Vec<OsString>,
@@ -126,7 +127,7 @@ impl Hook {
         };
         let words: Vec<String> = self.command.iter().map(|word| go::quote(&bytes(word))).collect();
         let next = if on_failure == OnFailure::Retry { self.retry(one) } else { String::new() };
-        tell!("command [{}] error ({problem}){next}", words.join(" "));
+        errln!("command [{}] error ({problem}){next}", words.join(" "));
         if on_failure == OnFailure::End { Err(Failure::silent(Status::Error)) } else { Ok(()) }
     }
 
@@ -163,7 +164,7 @@ fn run(words: &[OsString], variables: &Variables) -> io::Result<ExitStatus> {
     }
     if let Some(name) = lacking {
         let key = variables.iter().find(|(name, _)| *name == "ETCD_WATCH_KEY").map(|(_, key)| key.display());
-        tell!(
+        errln!(
             "{name} is not set for the key {}: a variable holds no zero bytes and no long texts. The command can read the value with \
              `solder get`",
             key.unwrap_or(OsStr::new("").display())

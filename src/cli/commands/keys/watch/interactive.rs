@@ -43,7 +43,7 @@ impl<'a> Watches<'a, '_> {
     async fn read(&mut self, defaults: &Defaults) -> Result<(), Failure> {
         let mut input = smol::io::BufReader::new(Unblock::new(BufReader::new(std::io::stdin())));
         let unread = |problem: &dyn Display| {
-            Failure::new(Status::InvalidInput, format_args!("error reading watch request line: {problem}"))
+            Failure::invalid_input(format!("error reading watch request line: {problem}"))
         };
         loop {
             let mut line = Vec::new();
@@ -57,20 +57,20 @@ impl<'a> Watches<'a, '_> {
 
     fn obey(&mut self, line: &[u8], defaults: &Defaults) -> Result<(), Failure> {
         let shown = String::from_utf8_lossy(line);
-        let words = words::split(line).ok_or_else(|| Failure::new(Status::InvalidInput, "invalid syntax"))?;
+        let words = words::split(line).ok_or_else(|| Failure::invalid_input("invalid syntax"))?;
         let Some((first, rest)) = words.split_first() else {
-            tell!("Invalid command: {shown} (watch and progress supported)");
+            errln!("Invalid command: {shown} (watch and progress supported)");
             return Ok(());
         };
         match first.to_str() {
             Some("watch") if rest.is_empty() && defaults.key.is_none() => {
-                tell!("Invalid command {shown} (command type or key is not provided)");
+                errln!("Invalid command {shown} (command type or key is not provided)");
             }
             Some("watch") => {
                 let line = Line::try_parse_from(rest).map_err(|error| {
-                    Failure::bad_arguments(
-                        error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "),
-                    )
+                    let text = error.to_string();
+                    let first_line = text.lines().next().unwrap_or_default();
+                    Failure::bad_arguments(first_line.trim_start_matches("error: "))
                 })?;
                 let request = line.basic.request(defaults, rest.last().is_some_and(|last| last == "--"))?;
                 let watch = self.session.client.watch(request);
@@ -81,7 +81,7 @@ impl<'a> Watches<'a, '_> {
                 // If the channel is full, a progress request is already pending.
                 !matches!(watch.try_send(()), Err(smol::channel::TrySendError::Closed(())))
             }),
-            _ => tell!("Invalid command {shown} (only support watch)"),
+            _ => errln!("Invalid command {shown} (only support watch)"),
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use solder_client::{
 };
 
 use self::hook::{Hook, OnFailure};
-use crate::{Answer, Failure, Output, Session, Status, bytes, go, store, values};
+use crate::{Answer, Failure, Session, Status, bytes, go, store, values};
 
 /// The arguments that an interactive line also accepts.
 #[derive(Args, Clone)]
@@ -62,7 +62,7 @@ pub(crate) struct Arguments {
     once: bool,
     /// Wait a random time, at most TIME, before the command runs, so that many boards do not run it at once. It then runs only for
     /// the last of the changes in that time.
-    #[arg(long, value_name = "TIME", value_parser = values::time, requires = "command")]
+    #[arg(long, value_name = "TIME", value_parser = values::duration, requires = "command")]
     splay: Option<Duration>,
     /// Run a command that has failed again, with growing pauses, until it works or its key has a newer value.
     #[arg(long, requires = "command", conflicts_with_all = ["interactive", "once"])]
@@ -112,7 +112,7 @@ fn canceled(response: &WatchResponse) -> Failure {
     } else {
         ""
     };
-    Failure::new(Status::Interrupted, format_args!("watch is canceled by the server{advice}"))
+    Failure::new(Status::Interrupted, format!("watch is canceled by the server{advice}"))
 }
 
 /// The default range to watch, from `SOLDER_WATCH_KEY` and `SOLDER_WATCH_RANGE_END`, or `ETCDCTL_*` in etcdctl mode.
@@ -142,20 +142,15 @@ impl Defaults {
 impl Basic {
     /// `separator`: the line ends with `--`, after which a command should follow.
     fn request(&self, defaults: &Defaults, separator: bool) -> Result<WatchCreateRequest, Failure> {
+        let bad_count = |detail| Failure::bad_arguments(format!("bad number of arguments{detail}"));
         if separator && self.command.is_empty() {
-            return Err(Failure::bad_arguments(
-                "bad number of arguments (found separator --, but no commands)",
-            ));
+            return Err(bad_count(" (found separator --, but no commands)"));
         }
         let (key, range_end) = match (&self.key, &defaults.key) {
-            (Some(_), Some(_)) => {
-                return Err(Failure::bad_arguments(
-                    "bad number of arguments (found conflicting environment key)",
-                ));
-            }
+            (Some(_), Some(_)) => return Err(bad_count(" (found conflicting environment key)")),
             (Some(key), None) => (key, &self.range_end),
             (None, Some(key)) => (key, &defaults.range_end),
-            (None, None) => return Err(Failure::bad_arguments("bad number of arguments")),
+            (None, None) => return Err(bad_count("")),
         };
         let range = match range_end {
             Some(_) if self.prefix => {
@@ -207,11 +202,11 @@ impl Follower<'_> {
 
 fn print(response: &WatchResponse, session: &Session) -> Result<(), Failure> {
     if response.canceled {
-        tell!("watch was canceled ({})", reason(response));
+        errln!("watch was canceled ({})", reason(response));
     } else if response.created {
         return Ok(());
     } else if response.events.is_empty() {
-        Output::new().line(format_args!("progress notify: {}", store::revision_of(&response.header)));
+        outln!("progress notify: {}", store::revision_of(&response.header));
     }
     session.print(&Answer::Watch(response))
 }

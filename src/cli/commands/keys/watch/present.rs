@@ -46,7 +46,7 @@ pub(super) async fn run(
             let response = match follower.next().await? {
                 Ok(response) => follower.tell(response, session).await?,
                 Err(error) if store::has_code(&error, ClientError::HISTORY_CHANGED) => {
-                    tell!("{error}");
+                    errln!("{error}");
                     // Equal revisions no longer mean equal values.
                     known.values_mut().for_each(|revision| *revision = 0);
                     break;
@@ -61,7 +61,7 @@ pub(super) async fn run(
                 _ => {}
             }
         }
-        tell!("continuing with the current keys");
+        errln!("continuing with the current keys");
     }
 }
 
@@ -127,13 +127,12 @@ async fn tell_present(
     }
 }
 
-/// Tries a linearizable read, and falls back to a serializable read without a quorum. A lamp need not wait for other
-/// boards.
+/// Tries a linearizable read, and falls back to a serializable read without a quorum. That way a command that switches
+/// a lamp need not wait for other boards.
 async fn read(range: &RangeRequest, session: &Session) -> Result<RangeResponse, ClientError> {
     match session.client.range(range).await {
         Err(error) if error.is_transient() => {
-            let own = RangeRequest { serializable: true, ..range.clone() };
-            session.client.range(&own).await
+            session.client.range(&RangeRequest { serializable: true, ..range.clone() }).await
         }
         answer => answer,
     }
@@ -146,5 +145,5 @@ fn event(header: &ResponseHeader, kind: EventType, kv: KeyValue) -> WatchRespons
 
 /// Printed once each time the connection is lost.
 fn say_lost(error: &ClientError) {
-    tell!("{error}: trying again until it works");
+    errln!("{error}: trying again until it works");
 }

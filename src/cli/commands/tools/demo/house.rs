@@ -1,4 +1,4 @@
-//! The demo's example house: simulated devices for each board, their labels, and a day of example history.
+//! The demo's example house: simulated devices for each board, their labels and their automations.
 //!
 //! Each board has a lamp and a button. The first three boards also have more outputs and a temperature sensor. The
 //! sensor reads a file that this process writes.
@@ -12,12 +12,10 @@ use std::{
 };
 
 use solder_base::logging;
-use solder_edge::devices::{Change, Measured, Told, add_past};
 
 /// How often the sensor readings are updated.
 const CHANGES_EVERY: Duration = Duration::from_secs(10);
 
-const QUARTER_S: i64 = 900;
 const DAY_S: i64 = 86_400;
 
 /// Settings shared by all boards. mDNS and DNS are off because the demo's service is simulated. The clock is trusted
@@ -32,8 +30,6 @@ struct Board {
     labels: &'static [(&'static str, &'static str)],
     /// The mean temperature, its daily amplitude, and the warmest hour.
     weather: (f64, f64, f64),
-    /// The lamp's history: minutes ago, the new state, and who switched it.
-    past: &'static [(i64, &'static str, &'static str)],
 }
 
 const BOARDS: [Board; 3] = [
@@ -46,12 +42,6 @@ const BOARDS: [Board; 3] = [
             ("temperature", r#"{"name":"Temperature","room":"Kitchen"}"#),
         ],
         weather: (20.8, 0.7, 18.0),
-        past: &[
-            (820, "on", "access anna"),
-            (790, "off", "access anna"),
-            (130, "on", "access ben"),
-            (20, "off", "access anna"),
-        ],
     },
     Board {
         settings: "[devices.shelf]\npwm = \"pwmchip0:0\"\n\n[devices.heater]\nline = \"GPIO23\"\ndirection = \"output\"\n",
@@ -63,12 +53,6 @@ const BOARDS: [Board; 3] = [
             ("temperature", r#"{"name":"Temperature","room":"Living room"}"#),
         ],
         weather: (20.1, 0.4, 20.0),
-        past: &[
-            (900, "on", "wire from n1/button"),
-            (899, "off", "wire from n1/button"),
-            (45, "on", "access anna"),
-            (31, "off", "access anna"),
-        ],
     },
     Board {
         settings: "[devices.pump]\nline = \"GPIO22\"\ndirection = \"output\"\nlongest-on = \"20m\"\n",
@@ -79,7 +63,6 @@ const BOARDS: [Board; 3] = [
             ("temperature", r#"{"name":"Outside","room":"Garden"}"#),
         ],
         weather: (5.2, 3.6, 14.0),
-        past: &[(1100, "on", "access ben"), (1010, "off", "access ben")],
     },
 ];
 
@@ -97,10 +80,8 @@ const AUTOMATIONS: [(usize, &str, &str); 2] = [
 pub(super) fn settings(dir: &Path, board: usize) -> String {
     let more = BOARDS.get(board).map(|one| {
         let file = toml::Value::String(sensor(dir, board).display().to_string());
-        format!(
-            "\n{}\n[devices.temperature]\nsensor = {file}\nunit = \"°C\"\ninterval = \"5s\"\n",
-            one.settings
-        )
+        let devices = one.settings;
+        format!("\n{devices}\n[devices.temperature]\nsensor = {file}\nunit = \"°C\"\ninterval = \"5s\"\n")
     });
     format!("{EVERYWHERE}\n[service.music]\nport = 6600\ncheck = \"off\"\n{}", more.unwrap_or_default())
 }
@@ -116,32 +97,17 @@ pub(super) fn keys(boards: usize) -> impl Iterator<Item = (String, &'static str)
     labels.chain(automations.map(|(_, key, value)| (key.to_owned(), value)))
 }
 
-fn now_s() -> i64 {
+pub(super) fn now_s() -> i64 {
     logging::now_s().and_then(|seconds| i64::try_from(seconds).ok()).unwrap_or_default()
 }
 
-/// The simulated temperature at time `at_s`, rounded to a tenth of a degree.
-fn temperature((mean, swing, warmest): (f64, f64, f64), at_s: i64) -> f64 {
+/// A board's simulated temperature at time `at_s`, rounded to a tenth of a degree.
+pub(super) fn temperature(board: usize, at_s: i64) -> f64 {
+    let (mean, swing, warmest) = BOARDS[board].weather;
     let hour = (at_s % DAY_S) as f64 / 3600.0;
     let day = swing * ((hour - warmest) / 12.0 * std::f64::consts::PI).cos();
     let weather = 0.25 * (at_s as f64 / 1300.0).sin() + 0.1 * (at_s as f64 / 170.0).sin();
     ((mean + day + weather) * 10.0).round() / 10.0
-}
-
-/// Writes a day of example device history into a board's data directory.
-pub(super) fn remember(data_dir: &Path, board: usize) -> io::Result<()> {
-    let Some(one) = BOARDS.get(board) else { return Ok(()) };
-    let now = now_s();
-    let measured = (-96..0).map(|quarter| {
-        let at_s = now + quarter * QUARTER_S;
-        let last = temperature(one.weather, at_s);
-        (at_s, Measured { last, low: last - 0.1, high: last + 0.1 })
-    });
-    add_past(data_dir, "temperature", Told { measured: measured.collect(), ..Told::default() })?;
-    let change = |(ago, state, by): &(i64, &str, &str)| {
-        (now - ago * 60, Change { state: (*state).to_owned(), by: (*by).to_owned() })
-    };
-    add_past(data_dir, "lamp", Told { changes: one.past.iter().map(change).collect(), ..Told::default() })
 }
 
 /// Creates the sensor files and starts a thread that updates them until this process exits. Fails if the first readings
@@ -149,19 +115,17 @@ pub(super) fn remember(data_dir: &Path, board: usize) -> io::Result<()> {
 pub(super) fn weather(dir: &Path, boards: usize) -> io::Result<()> {
     let files: Vec<_> = (0..boards.min(BOARDS.len())).map(|board| sensor(dir, board)).collect();
     let write = move |create| {
-        files.iter().zip(&BOARDS).try_for_each(|(path, board)| {
+        files.iter().enumerate().try_for_each(|(board, path)| {
             let mut file = File::options().write(true).truncate(true).create(create).open(path)?;
-            file.write_all(format!("{:.1}\n", temperature(board.weather, now_s())).as_bytes())
+            file.write_all(format!("{:.1}\n", temperature(board, now_s())).as_bytes())
         })
     };
     write(true)?;
     let change = move || {
-        loop {
+        thread::sleep(CHANGES_EVERY);
+        // A new file would keep the directory from being removed when the demo ends.
+        while write(false).is_ok() {
             thread::sleep(CHANGES_EVERY);
-            // A new file would keep the directory from being removed when the demo ends.
-            if write(false).is_err() {
-                return;
-            }
         }
     };
     thread::Builder::new().name("weather".into()).spawn(change).map(drop)

@@ -21,7 +21,6 @@ pub(super) struct Line {
 
 /// The process is killed when this is dropped.
 pub(super) struct Member {
-    pub(super) number: usize,
     child: Option<Child>,
 }
 
@@ -30,7 +29,7 @@ impl Member {
         let mut command = place.command(number);
         let mut child = command.spawn().map_err(|error| format!("cannot start a member: {error}"))?;
         let (out, errors) = (child.stdout.take(), child.stderr.take());
-        let member = Member { number, child: Some(child) };
+        let member = Member { child: Some(child) };
         out.into_iter().try_for_each(|out| listen(number, out, says.clone()))?;
         errors.into_iter().try_for_each(|errors| listen(number, errors, says.clone()))?;
         Ok(member)

@@ -3,15 +3,16 @@
 //! ```text
 //!   this process --starts--> n1, n2, n3: `solder serve`, each on its own loopback ports
 //!        ^----- lines -----------'  one thread per stream --> standard output, with name and colour
-//!        |                        the web UI on n1 can have a member killed (`page`)
+//!        |                        the web UI on n1 can have a member killed (`web_ui`)
 //!   Ctrl-C --> SIGTERM to all --> the directory is removed, unless --dir was given
 //! ```
 //!
 //! Each member has its own process group, so Ctrl-C reaches only this process, which then stops the members cleanly.
-//! A member also exits when the thread that spawned it does (see `cli::serve`). That is the main thread, so no member
-//! survives if this process is killed.
+//! A member also exits when the thread that spawned it does (see `commands::server::serve`). That is the main
+//! thread, so no member survives if this process is killed.
 
 #[cfg(feature = "gpio")]
+mod history;
 mod house;
 mod member;
 mod page;
@@ -20,7 +21,6 @@ mod place;
 use std::{
     io::{self, IsTerminal as _, Write as _},
     path::PathBuf,
-    process::ExitStatus,
     time::{Duration, Instant},
 };
 
@@ -40,7 +40,7 @@ use crate::{child, values};
 #[derive(Args)]
 pub(crate) struct Demo {
     /// How many members.
-    #[arg(long, default_value_t = 3, value_name = "N", value_parser = values::whole::<u8>(1..=9))]
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = values::integer::<u8>(1..=9))]
     size: u8,
     /// Keep the data here, and go on from it the next time [default: a directory that is removed at the end].
     #[arg(long, value_name = "DIR")]
@@ -64,14 +64,14 @@ pub(crate) fn run(demo: Demo) -> Result<(), String> {
     let mut running = Running {
         members: Vec::new(),
         lines,
-        says: says.clone(),
+        says,
         colours: colours(),
         serving: 0,
         cut_off: None,
         wanted: None,
     };
     for number in 0..place.members() {
-        running.members.push(Member::start(&place, number, &says)?);
+        running.members.push(Member::start(&place, number, &running.says)?);
     }
     let played = async_io::block_on(running.play(&place, signals));
     let stopped = async_io::block_on(running.stop());
@@ -113,7 +113,7 @@ impl Running {
                 Happened::Said(line) => self.said(place, &line)?,
                 Happened::Asked => return Ok(()),
                 Happened::Wanted(name) => {
-                    self.cut_off(place, name.as_deref())?;
+                    name.map_or(Ok(()), |name| self.cut_off(place, &name))?;
                     self.listen(place);
                 }
                 Happened::Nothing => {}
@@ -127,13 +127,7 @@ impl Running {
     async fn next(&mut self, signals: &mut Signals) -> Happened {
         let Running { lines, wanted, .. } = self;
         let asked = returning(signals.next(), Happened::Asked);
-        let said = async {
-            match lines.recv().await {
-                Ok(line) => Happened::Said(line),
-                // This process holds a sender, so the channel never closes.
-                Err(_) => future::pending().await,
-            }
-        };
+        let said = async { Happened::Said(lines.recv().await.expect("this process holds a sender")) };
         let wants = async { Happened::Wanted(finished(wanted).await) };
         within(LOOK_EVERY, future::or(future::or(asked, wants), said)).await.unwrap_or(Happened::Nothing)
     }
@@ -153,10 +147,8 @@ impl Running {
         running + usize::from(self.cut_off.is_some()) > self.members.len() / 2 + 1
     }
 
-    /// Restarts the member that is currently cut off and kills the member called `name`, if there is one. Does nothing
-    /// if `name` is `None`.
-    fn cut_off(&mut self, place: &Place, name: Option<&str>) -> io::Result<()> {
-        let Some(name) = name else { return Ok(()) };
+    /// Restarts the member that is currently cut off and kills the member called `name`, if there is one.
+    fn cut_off(&mut self, place: &Place, name: &str) -> io::Result<()> {
         let wanted = (0..self.members.len()).find(|number| name == format!("n{}", number + 1));
         if wanted == self.cut_off {
             return Ok(());
@@ -181,8 +173,10 @@ impl Running {
         if self.serving < self.members.len() && line.text.contains("serving clients at") {
             self.serving += 1;
             if self.serving == self.members.len() {
-                #[cfg(feature = "gpio")]
-                place.remember();
+                if place.is_new {
+                    #[cfg(feature = "gpio")]
+                    history::add(place);
+                }
                 let urls = (0..self.members.len()).map(|number| place.url(number, false));
                 let preparing =
                     page::prepare(page::client(urls), place.lamp(), self.members.len(), self.can_cut_off());
@@ -197,9 +191,9 @@ impl Running {
     }
 
     fn look_for_dead(&mut self, place: &Place) -> io::Result<()> {
-        let ended: Vec<(usize, ExitStatus)> =
-            self.members.iter_mut().filter_map(|member| Some((member.number, member.ended()?))).collect();
-        for (number, status) in ended {
+        let ended = Vec::from_iter(self.members.iter_mut().map(Member::ended));
+        for (number, status) in ended.into_iter().enumerate() {
+            let Some(status) = status else { continue };
             self.print_rest()?;
             let again = place.command_line(number);
             self.tell(&format!("n{} has ended ({status}); to start it again: {again}", number + 1))?;

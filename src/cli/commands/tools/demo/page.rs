@@ -7,14 +7,13 @@
 
 use std::{
     process::{Command, Stdio},
-    rc::Rc,
     time::Duration,
 };
 
 use async_io::Timer;
 use solder_client::{
     client::{Client, Endpoint, Options},
-    rpc::{PutRequest, RangeRequest},
+    rpc::RangeRequest,
 };
 
 use crate::store;
@@ -37,15 +36,13 @@ const ANSWER: Duration = Duration::from_secs(1);
 const FIRST_ANSWER: Duration = Duration::from_secs(30);
 
 /// Creates a client for the members at `urls`.
-pub(super) fn client(urls: impl Iterator<Item = String>) -> Rc<Client> {
+pub(super) fn client(urls: impl Iterator<Item = String>) -> Client {
     let endpoints: Vec<Endpoint> = urls.map(|url| url.parse().expect("a URL of this demo")).collect();
-    Rc::new(Client::new(Options { command_timeout: ANSWER, ..Options::new(endpoints) }))
+    Client::new(Options { command_timeout: ANSWER, ..Options::new(endpoints) })
 }
 
-async fn put(client: &Client, key: String, value: &str) {
-    let request =
-        PutRequest { key: key.into_bytes().into(), value: value.as_bytes().into(), ..PutRequest::default() };
-    if let Err(error) = client.put(&request).await {
+async fn put(client: &Client, key: &str, value: &str) {
+    if let Err(error) = client.put(&store::put_request(key, value)).await {
         log::warn!("the page of the demo lacks something: {error}");
     }
 }
@@ -55,7 +52,7 @@ async fn put_unless_there(client: &Client, key: &str, values: &[&str]) {
     match store::get(client, &key.as_bytes().into(), 0).await {
         Ok(None) => {
             for value in values {
-                put(client, key.to_owned(), value).await;
+                put(client, key, value).await;
             }
         }
         Ok(_) => {}
@@ -65,17 +62,15 @@ async fn put_unless_there(client: &Client, key: &str, values: &[&str]) {
 
 /// Wires the first board's button to `lamp` and writes the example keys. If `can_cut_off`, also creates the control
 /// key, which makes the web UI offer to cut off a board. Always returns `None`, meaning no cut-off request yet.
-#[cfg_attr(not(feature = "gpio"), expect(unused_variables))]
 pub(super) async fn prepare(
-    client: Rc<Client>,
+    client: Client,
     lamp: String,
     boards: usize,
     can_cut_off: bool,
 ) -> Option<String> {
     let client = Client::new(Options { command_timeout: FIRST_ANSWER, ..client.options().clone() });
-    #[cfg(feature = "gpio")]
-    {
-        put(&client, format!("devices/{lamp}/wire/n1/button"), "toggle").await;
+    if cfg!(feature = "gpio") {
+        put(&client, &format!("devices/{lamp}/wire/n1/button"), "toggle").await;
         for (key, value) in super::house::keys(boards) {
             put_unless_there(&client, &key, &[value]).await;
         }
@@ -84,13 +79,13 @@ pub(super) async fn prepare(
         put_unless_there(&client, key, values).await;
     }
     if can_cut_off {
-        put(&client, CUT_OFF.to_owned(), "").await;
+        put(&client, CUT_OFF, "").await;
     }
     None
 }
 
 /// Waits briefly, then reads the name of the member that the web UI wants to cut off. Returns `None` if the read fails.
-pub(super) async fn wanted(client: Rc<Client>) -> Option<String> {
+pub(super) async fn wanted(client: Client) -> Option<String> {
     Timer::after(LOOK_EVERY).await;
     let request =
         RangeRequest { key: CUT_OFF.as_bytes().into(), serializable: true, ..RangeRequest::default() };

@@ -10,6 +10,7 @@ use std::{
     process::{Command, Stdio},
 };
 
+use super::house;
 use crate::commands::{server::serve::PARENT, tools::render::quote};
 
 /// A file in the directory with the ports, so that a later demo with the same data uses the same ones.
@@ -17,14 +18,13 @@ const PORTS: &str = "ports";
 
 /// The demo cluster's directory and ports. Dropping it removes the directory, unless `--dir` was given.
 pub(super) struct Place {
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     binary: PathBuf,
     /// For each member, the ports for clients and for peers.
     ports: Vec<[u16; 2]>,
     is_kept: bool,
     /// True unless the directory holds the data of an earlier demo.
-    #[cfg(feature = "gpio")]
-    is_new: bool,
+    pub(super) is_new: bool,
 }
 
 impl Place {
@@ -39,39 +39,21 @@ impl Place {
         // An existing directory of this name is not ours.
         DirBuilder::new().mode(0o700).recursive(is_kept).create(&dir).map_err(failed)?;
         let dir = fs::canonicalize(&dir).map_err(failed)?;
-        let mut place = Place {
-            #[cfg(feature = "gpio")]
-            is_new: !dir.join(PORTS).exists(),
-            dir,
-            binary,
-            ports: Vec::new(),
-            is_kept,
-        };
+        let mut place = Place { is_new: !dir.join(PORTS).exists(), dir, binary, ports: Vec::new(), is_kept };
         place.ports = place.settle_ports(members)?;
-        #[cfg(feature = "gpio")]
-        place.furnish().map_err(|error| format!("{}: {error}", place.dir.display()))?;
+        if cfg!(feature = "gpio") {
+            place.furnish().map_err(|error| format!("{}: {error}", place.dir.display()))?;
+        }
         Ok(place)
     }
 
     /// Creates the sensor files and writes each board's config file.
-    #[cfg(feature = "gpio")]
     fn furnish(&self) -> io::Result<()> {
-        use super::house;
         house::weather(&self.dir, self.members())?;
         for number in 0..self.members() {
             fs::write(self.dir.join(settings_file(number)), house::settings(&self.dir, number))?;
         }
         Ok(())
-    }
-
-    /// Adds example device history to a new demo. The members must already have created their data directories.
-    #[cfg(feature = "gpio")]
-    pub(super) fn remember(&self) {
-        for number in (0..self.members()).filter(|_| self.is_new) {
-            if let Err(error) = super::house::remember(&self.dir.join(format!("n{}", number + 1)), number) {
-                log::warn!("the devices of n{} have no past: {error}", number + 1);
-            }
-        }
     }
 
     fn settle_ports(&self, members: usize) -> Result<Vec<[u16; 2]>, String> {
@@ -122,11 +104,8 @@ impl Place {
         let cluster: Vec<String> =
             (0..self.members()).map(|other| format!("n{}={}", other + 1, self.url(other, true))).collect();
         let (client, peer) = (self.url(number, false), self.url(number, true));
-        let in_dir = |flag: &str, name: &str| {
-            let mut flag = OsString::from(flag);
-            flag.push(self.dir.join(name));
-            flag
-        };
+        let in_dir =
+            |flag: &str, name: &str| OsString::from_iter([flag.into(), self.dir.join(name).into_os_string()]);
         let mut arguments: Vec<OsString> = vec![
             "serve".into(),
             format!("--name=n{}", number + 1).into(),

@@ -1,4 +1,4 @@
-//! Decides whether a mirror may run, and from which position. It enforces two rules: each prefix has a single source,
+//! Decides whether a mirror may run, and from which checkpoint. It enforces two rules: each prefix has a single source,
 //! and no key is deleted unless the user asked for that.
 //!
 //! Clusters that were bootstrapped with the same flags have the same ID, so equal IDs do not prove that two clusters
@@ -14,7 +14,7 @@ use solder_client::{
 use solder_node::auth::MIRRORS;
 
 use super::{
-    At as _, Halt, PERMISSION_DENIED, Route, Side, is_copied, keys_of,
+    At as _, Halt, Route, Side, is_copied, keys_of,
     position::{self, Position, Sample},
 };
 use crate::{go, store};
@@ -27,10 +27,10 @@ pub(super) enum Existing {
     Merge,
 }
 
-/// Returns the position to start from, and whether it is new. If `warns`, prints a warning for a check that cannot be
-/// made.
+/// Returns the checkpoint to start from, and whether it is new. If `warns`, prints a warning for a check that cannot
+/// be made.
 pub(super) async fn admit(route: &Route, existing: Existing, warns: bool) -> Result<(Position, bool), Halt> {
-    // Read the position before the source's revision. Otherwise a second mirror could advance it past that revision.
+    // Read the checkpoint before the source's revision. Otherwise a second mirror could advance it past that revision.
     let stored = own_position(route).await?;
     let (source, target) = (route.source.now(&route.range).await?, route.target.now(&route.range).await?);
     let sources = sources(route, &source, &target, warns).await?;
@@ -72,13 +72,13 @@ fn id(header: &ResponseHeader) -> String {
     format!("{:x}", header.cluster_id)
 }
 
-/// Reads the positions of the mirrors into `side` whose prefixes overlap `prefix`. Returns `None` if the client may not
-/// read any positions.
+/// Reads the checkpoints of the mirrors into `side` whose prefixes overlap `prefix`. Returns `None` if the client may
+/// not read any checkpoints.
 async fn mirrors_into(side: &Side, prefix: &[u8]) -> Result<Option<Vec<KeyValue>>, Halt> {
     let own = position::key(prefix);
     for below in [MIRRORS.as_bytes(), &own] {
         match side.client.range(&store::at(KeyRange::prefix(below), 0)).await {
-            Err(error) if store::has_code(&error, PERMISSION_DENIED) => {}
+            Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => {}
             found => {
                 let overlaps = |kv: &KeyValue| kv.key.starts_with(&own) || own.starts_with(&kv.key);
                 return Ok(Some(found.at(side)?.kvs.into_iter().filter(overlaps).collect()));
@@ -121,7 +121,7 @@ async fn sources(
 ) -> Result<Vec<String>, Halt> {
     let mirrors = mirrors_into(&route.source, &route.prefix).await?;
     if mirrors.is_none() && warns {
-        tell!(
+        errln!(
             "Warning: not checked whether {} mirrors these keys from the target: it denies reading {MIRRORS}",
             route.source.name
         );
@@ -147,7 +147,7 @@ async fn has_history(side: &Side, position: &Position, now: &ResponseHeader) -> 
         return Ok(false);
     }
     match store::get(&side.client, &sample.key(), sample.revision).await {
-        Err(error) if store::has_code(&error, PERMISSION_DENIED) => Ok(true),
+        Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => Ok(true),
         Err(error) if store::has_code(&error, ClientError::OUT_OF_RANGE) => {
             let newest = store::get(&side.client, &sample.key(), 0).await.at(side)?;
             Ok(match newest {
@@ -159,7 +159,7 @@ async fn has_history(side: &Side, position: &Position, now: &ResponseHeader) -> 
     }
 }
 
-/// Returns the reason if the stored position does not belong to this source.
+/// Returns the reason if the stored checkpoint does not belong to this source.
 async fn mismatch(route: &Route, position: &Position, now: &ResponseHeader) -> Result<Option<String>, Halt> {
     let (source, target) = (&route.source.name, &route.target.name);
     if position.sources.first() != Some(&id(now)) {

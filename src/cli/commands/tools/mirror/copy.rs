@@ -74,7 +74,7 @@ pub(super) async fn compare(route: &Route, writer: &mut Writer<'_>) -> Result<()
         }
     }
     if let (count, Some(key)) = kept {
-        tell!(
+        errln!(
             "Warning: {} keeps keys that other clients wrote there ({count}, such as {}): --overwrite deletes them",
             target.name,
             go::quote(&key)
@@ -159,11 +159,8 @@ async fn probe(Route { source, target, range, prefix }: &Route, writer: &Writer<
         return Err(Halt::Retry(format!("{}: the member that is watched does not answer", source.name)));
     }
     let stored = store::get(&target.client, &position::key(prefix), 0).await.at(target)?;
-    if stored.is_some_and(|kv| kv.mod_revision == writer.position.stored_at) {
-        Ok(())
-    } else {
-        Err(Halt::Overtaken)
-    }
+    let is_unchanged = stored.is_some_and(|kv| kv.mod_revision == writer.position.stored_at);
+    if is_unchanged { Ok(()) } else { Err(Halt::Overtaken) }
 }
 
 /// Keeps each revision of the source within one transaction if it fits. `repeats` counts the first events that the
@@ -218,13 +215,9 @@ pub(super) async fn is_unchanged(
     earlier: i64,
     later: i64,
 ) -> Result<bool, Halt> {
-    let count = |revision| RangeRequest { count_only: true, ..store::at(range.clone(), revision) };
-    let newer = RangeRequest {
-        keys_only: true,
-        limit: 1,
-        min_mod_revision: earlier + 1,
-        ..store::at(range.clone(), later)
-    };
+    let keys_at = |revision| store::at(range.clone(), revision);
+    let count = |revision| RangeRequest { count_only: true, ..keys_at(revision) };
+    let newer = RangeRequest { keys_only: true, limit: 1, min_mod_revision: earlier + 1, ..keys_at(later) };
     let client = &source.client;
     let compared = async {
         Ok(client.range(&count(earlier)).await?.count == client.range(&count(later)).await?.count

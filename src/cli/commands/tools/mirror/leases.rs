@@ -14,7 +14,7 @@ use solder_client::{
     },
 };
 
-use super::{At as _, Halt, PERMISSION_DENIED, Route};
+use super::{At as _, Halt, Route};
 use crate::store;
 
 /// The gRPC status code for granting a lease that already exists.
@@ -54,8 +54,8 @@ impl<'a> Leases<'a> {
         if self.moved.contains_key(&id) {
             return Ok(true);
         }
-        let (Route { source, target, .. }, request) =
-            (self.route, LeaseTimeToLiveRequest { id, keys: false });
+        let Route { source, target, .. } = self.route;
+        let request = LeaseTimeToLiveRequest { id, keys: false };
         let ttl = source.client.lease_time_to_live(&request).await.at(source)?.granted_ttl;
         if ttl <= 0 {
             return Ok(false);
@@ -99,8 +99,8 @@ impl<'a> Leases<'a> {
         // A lease without keys belongs to no prefix, so it is copied only when all keys are mirrored.
         if self.route.prefix.is_empty() {
             match source.client.leases().await {
-                Err(error) if store::has_code(&error, PERMISSION_DENIED) => {
-                    tell!("Warning: leases without keys are not copied: {}: {error}", source.name);
+                Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => {
+                    errln!("Warning: leases without keys are not copied: {}: {error}", source.name);
                 }
                 all => {
                     for lease in all.at(source)?.leases {
@@ -115,8 +115,8 @@ impl<'a> Leases<'a> {
     }
 
     fn renewed(&mut self, id: i64, ttl_s: i64) {
-        self.moved
-            .insert(id, Instant::now() + Duration::from_secs(ttl_s.clamp(0, 86_400).unsigned_abs()) / 3);
+        let ttl = Duration::from_secs(ttl_s.clamp(0, 86_400).unsigned_abs());
+        self.moved.insert(id, Instant::now() + ttl / 3);
     }
 
     async fn renew(&mut self, mut ids: &[i64]) -> Result<(), Halt> {

@@ -1,14 +1,14 @@
 //! `solder mirror`: copies keys from one cluster to another, either continuously or once for a migration.
 //!
 //! ```text
-//!   admit --no position--> compare --> follow --any error--> admit
-//!     '-----------position-------^--------'  history was compacted
+//!   preflight --no checkpoint--> compare --> follow --any error--> preflight
+//!       '-----------checkpoint----------^--------'  history was compacted
 //! ```
 //!
-//! - `admit` rejects a mirror that would delete keys or form a cycle.
+//! - `preflight` rejects a mirror that would delete keys or form a cycle.
 //! - `copy` compares the two sides, and follows the changes of the source.
-//! - `writer` stores changes together with the `position`, in one transaction that succeeds only if the stored position
-//!   is unchanged. So nothing is written twice, even after a lost response or with two mirrors running.
+//! - `writer` stores changes together with the `checkpoint`, in one transaction that succeeds only if the stored
+//!   checkpoint is unchanged. So nothing is written twice, even after a lost response or with two mirrors running.
 //! - `leases` copies leases for `--once`.
 //! - `remote` connects to the other cluster.
 
@@ -38,9 +38,7 @@ use self::{
     writer::{Counts, Writer},
 };
 use crate::{
-    Failure, Output, Session, bytes, child,
-    commands::keys::lock,
-    go, store,
+    Failure, Session, bytes, child, go, store,
     support::{
         backoff::{Backoff, RECONNECT},
         trouble::Trouble,
@@ -53,9 +51,6 @@ const ANSWER_BYTES_MAX: usize = 24 << 20;
 
 /// The attempt limit for `--once`. The backoff delays add up to about half a minute.
 const ATTEMPTS_MAX: u32 = 15;
-
-/// The gRPC status code.
-const PERMISSION_DENIED: u32 = 7;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -82,7 +77,7 @@ pub(crate) struct Arguments {
 enum Halt {
     /// A transient error. The mirror reports it and retries after a delay.
     Retry(String),
-    /// A second mirror, or a write whose response was lost, changed the stored position. The mirror restarts silently.
+    /// A second mirror, or a write whose response was lost, changed the stored checkpoint. The mirror restarts silently.
     Overtaken,
     /// A permanent error. The command exits.
     Refused(String),
@@ -115,9 +110,8 @@ impl Side {
         let why = format!("{}: {text}{}", self.name, advice.map_or("", |(_, advice)| advice));
         // These errors are transient: a full store may get free space, a lease can be granted again, and a new login
         // gives a new token. Code 2 (UNKNOWN) stands for any response from a proxy.
-        let may_pass = [store::RESOURCE_EXHAUSTED, ClientError::NOT_FOUND, 2]
-            .iter()
-            .any(|code| store::has_code(&error, *code))
+        let codes = [store::RESOURCE_EXHAUSTED, ClientError::NOT_FOUND, 2];
+        let may_pass = codes.iter().any(|code| store::has_code(&error, *code))
             || ["invalid auth token", "auth store is old"].iter().any(|text| why.contains(text));
         if may_pass || store::may_pass(&error) { Halt::Retry(why) } else { Halt::Refused(why) }
     }
@@ -148,7 +142,7 @@ struct Route {
     range: KeyRange,
 }
 
-/// Mirror positions, problem reports and alerts describe the cluster that stores them, so they are never copied.
+/// Mirror checkpoints, problem reports and alerts describe the cluster that stores them, so they are never copied.
 fn is_copied(key: &[u8]) -> bool {
     ![MIRRORS, TROUBLES, ALERTS].iter().any(|prefix| key.starts_with(prefix.as_bytes()))
 }
@@ -157,6 +151,7 @@ fn keys_of(prefix: &[u8]) -> String {
     if prefix.is_empty() { "all keys".to_owned() } else { go::quote(prefix) }
 }
 
+/// The state that lasts from one attempt to the next.
 struct Mirror<'a> {
     arguments: &'a Arguments,
     own: &'a Options,
@@ -195,7 +190,7 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         return mirror.run().await;
     }
     let mut signals = child::stop_signals()?;
-    or(lock::stopped(&mut signals), or(mirror.trouble.publish(&session.client), mirror.run())).await
+    or(child::stopped(&mut signals), or(mirror.trouble.publish(&session.client), mirror.run())).await
 }
 
 impl Mirror<'_> {
@@ -203,18 +198,19 @@ impl Mirror<'_> {
         let mut attempts: u32 = 0;
         loop {
             attempts = attempts.saturating_add(1);
+            let is_last = self.arguments.once && attempts >= ATTEMPTS_MAX;
             match self.attempt().await {
                 Ok(()) => return Ok(()),
                 Err(Halt::Refused(why)) => return Err(why.into()),
                 Err(Halt::Retry(why)) if self.arguments.once && !self.has_begun.get() => {
                     return Err(why.into());
                 }
-                Err(Halt::Retry(why)) if self.arguments.once && attempts >= ATTEMPTS_MAX => {
+                Err(Halt::Retry(why)) if is_last => {
                     return Err(
                         format!("{why}: the copy is not complete. The same command continues it").into()
                     );
                 }
-                Err(Halt::Overtaken) if self.arguments.once && attempts >= ATTEMPTS_MAX => {
+                Err(Halt::Overtaken) if is_last => {
                     return Err(Failure::error("another mirror writes the same keys: stop it first"));
                 }
                 Err(Halt::Retry(why)) => {
@@ -256,7 +252,7 @@ impl Mirror<'_> {
         let works = |revision: i64| {
             self.backoff.set(RECONNECT);
             if self.trouble.end() | !self.has_worked.replace(true) {
-                tell!("mirroring {keys} from {source} to {target}: at revision {revision}");
+                errln!("mirroring {keys} from {source} to {target}: at revision {revision}");
             }
         };
         // Keys that `--once` has put on leases may have expired.
@@ -265,7 +261,7 @@ impl Mirror<'_> {
             if must_compare {
                 self.counts.take();
                 copy::compare(&route, &mut writer).await?;
-                tell!("compared {keys} at revision {}: {}", writer.position.revision, self.counts.get());
+                errln!("compared {keys} at revision {}: {}", writer.position.revision, self.counts.get());
             }
             must_compare = !copy::follow(&route, &mut writer, None, works).await?;
         }
@@ -283,11 +279,9 @@ impl Mirror<'_> {
         let is_current = copy::is_unchanged(route, revision, 0).await?;
         let leases = writer.hand_over_leases().await?;
         let (keys, counts) = (keys_of(&route.prefix), self.counts.get());
-        Output::new().line(format_args!(
-            "copied {keys} as of revision {revision} of {source}: {counts}; leases: {leases}"
-        ));
+        outln!("copied {keys} as of revision {revision} of {source}: {counts}; leases: {leases}");
         if !is_current {
-            tell!(
+            errln!(
                 "Warning: {source} has changed since: stop its clients and run this again, which brings the rest"
             );
         }

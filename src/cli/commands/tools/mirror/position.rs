@@ -15,7 +15,7 @@ use solder_node::auth::MIRRORS;
 use crate::store;
 
 /// The limit on spans in `Position::foreign`. At this limit they are reduced to at most half. Every transaction writes
-/// the position, so it must stay small.
+/// the checkpoint, so it must stay small.
 pub(super) const FOREIGN_MAX: usize = 32;
 
 #[derive(Default, Deserialize, Serialize)]
@@ -42,7 +42,7 @@ pub(super) struct Position {
     /// Inclusive spans of target revisions between the mirror's writes. Other clients wrote the keys with these
     /// revisions, so the mirror must not delete them.
     pub(super) foreign: Vec<(i64, i64)>,
-    /// The mod revision of the position key when it was last read or written, or 0 if the key does not exist.
+    /// The mod revision of the checkpoint key when it was last read or written, or 0 if the key does not exist.
     #[serde(skip)]
     pub(super) stored_at: i64,
 }
@@ -72,7 +72,7 @@ pub(super) fn key(prefix: &[u8]) -> Bytes {
 }
 
 impl Position {
-    /// Builds a transaction that applies `success` and stores the position, if the stored position is unchanged.
+    /// Builds a transaction that applies `success` and stores the checkpoint, if the stored checkpoint is unchanged.
     pub(super) fn with(&self, prefix: &[u8], mut success: Vec<RequestOp>) -> TxnRequest {
         success.push(store::put(key(prefix), serde_json::to_vec(self).expect("texts and numbers"), 0));
         let compare = vec![store::written_at(&key(prefix), self.stored_at)];

@@ -1,4 +1,4 @@
-//! Collects changes, and writes them to the target in one transaction with the position.
+//! Collects changes, and writes them to the target in one transaction with the checkpoint.
 
 use std::{cell::Cell, collections::BTreeMap, mem};
 
@@ -15,10 +15,10 @@ use super::{
 };
 use crate::{go, store};
 
-/// One operation of each transaction is reserved for the position.
+/// One operation of each transaction is reserved for the checkpoint.
 const CHANGES_MAX: usize = TXN_OPS_MAX - 1;
 
-/// The rest of a request is for the position, and for the framing of each change.
+/// The rest of a request is for the checkpoint, and for the framing of each change.
 const BYTES_MAX: usize = COMMAND_BYTES_MAX - (16 << 10);
 
 pub(super) fn fits_transaction(changes: usize, bytes: usize) -> bool {
@@ -34,7 +34,7 @@ pub(super) struct Counts {
 
 pub(super) struct Writer<'a> {
     route: &'a Route,
-    /// The position as it will be once the collected changes are written.
+    /// The checkpoint as it will be once the collected changes are written.
     pub(super) position: Position,
     changes: BTreeMap<Bytes, RequestOp>,
     bytes: usize,
@@ -114,7 +114,7 @@ impl<'a> Writer<'a> {
         }
         self.make_room(1, key.len() + value_bytes).await?;
         match change {
-            // This value is too large to share a transaction with the position. If the mirror is interrupted right
+            // This value is too large to share a transaction with the checkpoint. If the mirror is interrupted right
             // after the put, it writes the value again, which is harmless.
             RequestOp::Put(put) if key.len() + value_bytes > BYTES_MAX => {
                 match self.route.target.client.put(&put).await.at(&self.route.target) {
@@ -144,7 +144,7 @@ impl<'a> Writer<'a> {
         if self.bytes == 0 { Ok(()) } else { self.save().await }
     }
 
-    /// Writes the position, with all changes that are collected.
+    /// Writes the checkpoint, with all changes that are collected.
     pub(super) async fn save(&mut self) -> Result<(), Halt> {
         if self.position.foreign.len() >= FOREIGN_MAX {
             self.forget_foreign().await?;

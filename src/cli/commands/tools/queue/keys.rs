@@ -17,8 +17,8 @@ use solder_base::{
 use solder_client::{
     client::{Client, ClientError, equal},
     rpc::{
-        Compare, CompareOperand, CompareTarget, KeyValue, LeaseGrantRequest, PutRequest, RangeRequest,
-        RequestOp, SortOrder, SortTarget, TxnRequest,
+        Compare, CompareOperand, CompareTarget, KeyValue, RangeRequest, RequestOp, SortOrder, SortTarget,
+        TxnRequest,
     },
 };
 
@@ -204,7 +204,7 @@ impl Queue<'_> {
         if !self.only_if(compare.clone(), Vec::new()).await? {
             return Ok(false);
         }
-        self.client.put(&PutRequest { key, value: value.clone(), ..PutRequest::default() }).await?;
+        self.client.put(&store::put_request(key, value.clone())).await?;
         compare.truncate(1);
         self.only_if(compare, rest).await
     }
@@ -238,8 +238,7 @@ impl Queue<'_> {
             None => return self.move_to_failed(job, why, self.is_still_held(job, lease)).await,
             Some(Duration::ZERO) => vec![noted, delete(taken)],
             Some(pause) => {
-                let request = LeaseGrantRequest { ttl: input::whole_seconds(pause), id: 0 };
-                vec![noted, put(taken, "", self.client.lease_grant(&request).await?.id)]
+                vec![noted, put(taken, "", store::grant(self.client, input::whole_seconds(pause)).await?)]
             }
         };
         self.only_if(self.is_still_held(job, lease), changes).await

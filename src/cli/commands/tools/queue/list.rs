@@ -65,18 +65,10 @@ fn job(kind: &str, id: &[u8], value: &str, taker: Option<String>, tries: Tries) 
     };
     let why =
         if tries.count > 0 && tries.why.is_empty() && state != "taken" { TAKER_LOST } else { &tries.why };
-    let shown = value
-        .char_indices()
-        .nth(SHOWN_LETTERS)
-        .map_or(value.to_owned(), |(end, _)| format!("{}…", &value[..end]));
-    [
-        json!(String::from_utf8_lossy(id)),
-        json!(state),
-        json!(tries.count),
-        json!(taker.unwrap_or_default()),
-        json!(shown),
-        json!(why),
-    ]
+    let end = value.char_indices().nth(SHOWN_LETTERS);
+    let shown = end.map_or(value.to_owned(), |(end, _)| format!("{}…", &value[..end]));
+    let (id, taker) = (String::from_utf8_lossy(id), taker.unwrap_or_default());
+    [json!(id), json!(state), json!(tries.count), json!(taker), json!(shown), json!(why)]
 }
 
 fn print<const N: usize>(names: [&str; N], rows: impl Iterator<Item = [Value; N]>, session: &Session) {

@@ -8,7 +8,6 @@ use std::ffi::OsString;
 
 use clap::Subcommand;
 use solder_base::types::{KeyRange, hex};
-use solder_client::rpc::PutRequest;
 use solder_node::member::draw;
 
 use self::keys::{Name, Queue};
@@ -55,40 +54,35 @@ pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failu
 }
 
 async fn add(queue: &Queue<'_>, value: Option<OsString>) -> Result<(), Failure> {
-    let value = match value {
-        Some(value) => bytes(&value),
-        None => put::read_value(&mut std::io::stdin())?,
-    };
+    let value = value.map_or_else(|| put::read_value(&mut std::io::stdin()), |value| Ok(bytes(&value)))?;
     if value.len() > JOB_BYTES_MAX {
         return Err(Failure::error(
             "a job has at most 1 MiB: keep the data elsewhere, and put its name into the queue",
         ));
     }
     let id = hex(&draw()[..8]);
-    let request = PutRequest { key: queue.key("jobs", id.as_bytes()), value, ..PutRequest::default() };
-    queue.client.put(&request).await?;
+    queue.client.put(&store::put_request(queue.key("jobs", id.as_bytes()), value)).await?;
     say(id)
 }
 
 async fn retry(queue: &Queue<'_>, id: Option<String>) -> Result<(), Failure> {
     let (mut count, name) = (0, &queue.name);
     for kind in ["failed", "taken"] {
-        let range = id
-            .as_ref()
-            .map_or_else(|| queue.all(kind), |id| KeyRange::single(queue.key(kind, id.as_bytes())));
+        let range = match &id {
+            Some(id) => KeyRange::single(queue.key(kind, id.as_bytes())),
+            None => queue.all(kind),
+        };
         let mut keys = store::Cursor::new(queue.client, store::at(range, 0));
         while let Some(kv) = keys.next().await? {
-            count += usize::from(if kind == "failed" {
-                queue.retry(kv).await?
-            } else {
-                queue.retry_unmovable(kv).await?
-            });
+            let is_back =
+                if kind == "failed" { queue.retry(kv).await } else { queue.retry_unmovable(kv).await };
+            count += usize::from(is_back?);
         }
     }
     if let Some(id) = id.filter(|_| count == 0) {
-        return Err(Failure::error(format_args!(
+        return Err(Failure::error(format!(
             "{id} is not a failed job of {name}. Run `solder queue list {name}` to see the jobs"
         )));
     }
-    say(format_args!("{count} {} back in {name}", if count == 1 { "job is" } else { "jobs are" }))
+    say(format!("{count} {} back in {name}", if count == 1 { "job is" } else { "jobs are" }))
 }

@@ -43,16 +43,16 @@ pub(crate) struct Arguments {
     #[arg(long)]
     forever: bool,
     /// Longest time to wait for a job [default: no limit].
-    #[arg(long, value_name = "TIME", value_parser = values::some_time, conflicts_with = "forever")]
+    #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration, conflicts_with = "forever")]
     wait: Option<Duration>,
     /// Time after which the job comes back if this command, or its machine, is gone.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::some_time)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::nonzero_duration)]
     ttl: Duration,
     /// A job that was tried this often is put aside as failed.
-    #[arg(long, value_name = "N", default_value = "5", value_parser = values::whole::<u32>(1..=1_000_000))]
+    #[arg(long, value_name = "N", default_value = "5", value_parser = values::integer::<u32>(1..=1_000_000))]
     tries: u32,
     /// Time until a job comes back after its command has failed. It doubles with each try.
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = values::time)]
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = values::duration)]
     pause: Duration,
     /// Run this command with the job on its standard input, and SOLDER_JOB_VALUE, SOLDER_JOB_ID and SOLDER_JOB_TRY set. The job is
     /// done if its exit status is 0.
@@ -73,10 +73,8 @@ enum Undone {
 impl From<ClientError> for Undone {
     fn from(error: ClientError) -> Undone {
         // A lease that is not found has expired.
-        let may_pass = store::may_pass(&error)
-            || [ClientError::NOT_FOUND, store::RESOURCE_EXHAUSTED]
-                .iter()
-                .any(|code| store::has_code(&error, *code));
+        let codes = [ClientError::NOT_FOUND, store::RESOURCE_EXHAUSTED];
+        let may_pass = store::may_pass(&error) || codes.iter().any(|code| store::has_code(&error, *code));
         if may_pass { Undone::Cluster(error) } else { Undone::Lasting(error.into()) }
     }
 }
@@ -99,10 +97,10 @@ pub(super) async fn run(queue: &Queue<'_>, arguments: &Arguments, session: &Sess
             (Err(Undone::Job(why)), false) => return Err(why.into()),
             (Err(Undone::Cluster(error)), false) => return Err(error.into()),
             (Ok(()), true) => backoff = None,
-            (Err(Undone::Job(why)), true) => tell!("Error: {why}"),
+            (Err(Undone::Job(why)), true) => errln!("Error: {why}"),
             (Err(Undone::Cluster(error)), true) => {
                 if backoff.is_none() {
-                    tell!("{error}: trying again until it works");
+                    errln!("{error}: trying again until it works");
                 }
                 Timer::after(backoff.get_or_insert(RECONNECT).next_pause()).await;
             }
@@ -142,7 +140,7 @@ impl Taker<'_> {
         if !lease.is_lost.get()
             && let Err(error) = turn.end().await
         {
-            tell!("Warning: other takers may have to wait until the lease of this one ends: {error}");
+            errln!("Warning: other takers may have to wait until the lease of this one ends: {error}");
         }
         done
     }
@@ -179,7 +177,7 @@ impl Taker<'_> {
                     why => why,
                 };
                 if insist(async || queue.give_up(&job, why).await).await? {
-                    tell!("{}", self.failure(&job, why, None));
+                    errln!("{}", self.failure(&job, why, None));
                 }
                 continue;
             }
@@ -238,9 +236,7 @@ impl Taker<'_> {
             Output::new().bytes(&self.session.text(&job.stored.value));
             return Ok(());
         }
-        let unusable = |error: io::Error| {
-            Undone::Lasting(Failure::error(format_args!("cannot run the command: {error}")))
-        };
+        let unusable = |error: io::Error| Undone::Lasting(format!("cannot run the command: {error}").into());
         let mut signals = child::stop_signals().map_err(Undone::Lasting)?;
         let mut command = command(&self.arguments.command, job).map_err(unusable)?;
         let (process, ended) = child::start(&mut command, &mut signals).map_err(Undone::Lasting)?;
@@ -259,7 +255,7 @@ impl Taker<'_> {
     }
 }
 
-/// Tells the steps of a worker whether its lease is lost.
+/// Lets the concurrent steps of a worker check whether its lease is lost, or wait for that.
 struct Lease {
     is_lost: Cell<bool>,
     changed: Signal,
@@ -293,10 +289,8 @@ fn command(words: &[OsString], job: &Job) -> io::Result<Command> {
         if value.len() <= VARIABLE_BYTES_MAX && !value.contains(&0) {
             command.env(name, OsStr::from_bytes(value));
         } else {
-            tell!(
-                "{name} is not set for job {}: a variable holds no zero bytes and no long texts",
-                job.id.escape_ascii()
-            );
+            let id = job.id.escape_ascii();
+            errln!("{name} is not set for job {id}: a variable holds no zero bytes and no long texts");
             command.env_remove(name);
         }
     }

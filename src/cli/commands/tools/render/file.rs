@@ -82,7 +82,7 @@ impl Target {
             };
         };
         if place.undo().map_err(|error| self.unwritable(&error))? {
-            tell!("{} is as it was before a change that was interrupted", self.path.display());
+            errln!("{} is as it was before a change that was interrupted", self.path.display());
         }
         Ok(place)
     }

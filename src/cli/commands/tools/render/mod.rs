@@ -74,7 +74,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     once: bool,
     /// Wait a random time, at most TIME, after a change, so that many boards do not reload at once.
-    #[arg(long, value_name = "TIME", value_parser = values::time)]
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
     splay: Option<Duration>,
 }
 
@@ -87,10 +87,10 @@ struct Commands {
     #[arg(long, value_name = "COMMAND")]
     reload: Option<String>,
     /// Minimum time between two reloads. The default stays within systemd's limit of five starts in ten seconds.
-    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = values::time)]
+    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = values::duration)]
     min_interval: Duration,
     /// Kill a check or reload that takes longer than this.
-    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = values::some_time)]
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = values::nonzero_duration)]
     time_limit: Duration,
 }
 
@@ -104,9 +104,8 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         Output::new().bytes(&text);
         return Ok(());
     }
-    if fs::canonicalize(&file)
-        .is_ok_and(|file| fs::canonicalize(&template).is_ok_and(|template| template == file))
-    {
+    let resolve = |path| fs::canonicalize(path).ok();
+    if resolve(&file).is_some_and(|file| resolve(&template) == Some(file)) {
         return Err(Failure::bad_arguments("the file would replace its own template: name another one"));
     }
     let is_checked_in_place = commands.check.as_ref().is_some_and(|check| !check.contains("{}"));
@@ -124,7 +123,7 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         let (revision, text) = (rendered.reads.revision, rendered.into_text());
         let installed = target.install(text.as_deref().ok()).await;
         text?;
-        tell!("{}", target.done(installed?, revision));
+        errln!("{}", target.done(installed?, revision));
         return Ok(());
     }
     if is_checked_in_place && std::env::var_os("NOTIFY_SOCKET").is_some() {
@@ -138,7 +137,7 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
 }
 
 fn warn(reads: &Reads, already_printed: &BTreeSet<String>) {
-    reads.warnings.difference(already_printed).for_each(|warning| tell!("Warning: {warning}"));
+    reads.warnings.difference(already_printed).for_each(|warning| errln!("Warning: {warning}"));
 }
 
 /// The long-running loop that keeps the file up to date.
@@ -180,10 +179,8 @@ impl Keeper<'_> {
                     RENDER_EVERY
                 }
             };
-            let timers = or(
-                moment(Some(Instant::now() + pause)),
-                moment(self.failed.as_ref().map(|failed| failed.retry_at)),
-            );
+            let retry_at = self.failed.as_ref().map(|failed| failed.retry_at);
+            let timers = or(moment(Some(Instant::now() + pause)), moment(retry_at));
             let is_stopped = async {
                 let unchanged = returning(or(timers, edited(template, saved)), false);
                 if or(keys_changed(client, &reads), unchanged).await {
@@ -211,7 +208,7 @@ impl Keeper<'_> {
             Ok(_) if text.is_none() => {}
             Ok(is_written) => {
                 if self.trouble.end() | std::mem::take(&mut self.is_first) | is_written {
-                    tell!("{}", self.target.done(is_written, revision));
+                    errln!("{}", self.target.done(is_written, revision));
                 }
             }
             Err(why) => {

@@ -56,10 +56,8 @@ impl Reader {
 
     /// The names and values of the keys under a prefix. The names do not include the prefix.
     pub(super) fn texts_below(&mut self, prefix: &str) -> Result<Vec<(String, String)>, String> {
-        self.below(prefix)?
-            .iter()
-            .map(|(key, value)| Ok((text(key, &key[prefix.len()..])?, text(key, value)?)))
-            .collect()
+        let pairs = self.below(prefix)?;
+        pairs.iter().map(|(key, value)| Ok((text(key, &key[prefix.len()..])?, text(key, value)?))).collect()
     }
 
     pub(super) fn below(&mut self, prefix: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
@@ -126,9 +124,9 @@ impl Reader {
         while let Some(kv) = block_on(cursor.next()).map_err(|error| self.reads.failed(&name, error))? {
             self.bytes += kv.key.len() + kv.value.len() + KEY_OVERHEAD_BYTES;
             if self.bytes > BYTES_MAX {
+                let mib = BYTES_MAX >> 20;
                 return Err(format!(
-                    "with {name}, more than {} MiB of keys are read: use a longer prefix",
-                    BYTES_MAX >> 20
+                    "with {name}, more than {mib} MiB of keys are read: use a longer prefix"
                 ));
             }
             self.values.insert(kv.key, kv.value);

@@ -51,9 +51,6 @@ async fn failure(line: &str, time_limit: Duration) -> io::Result<Option<String>>
     let read = output.read_at(&mut end, output.metadata()?.len().saturating_sub(REASON_BYTES_MAX))?;
     let end = String::from_utf8_lossy(&end[..read]);
     let lines: Vec<&str> = end.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    Ok(Some(if lines.is_empty() {
-        how
-    } else {
-        format!("{how}: {}", lines.join("; ").trim_end_matches('.'))
-    }))
+    let tail = lines.join("; ");
+    Ok(Some(if tail.is_empty() { how } else { format!("{how}: {}", tail.trim_end_matches('.')) }))
 }

@@ -117,10 +117,8 @@ fn explain(error: &Error, source: &str, missing: &[String]) -> String {
     };
     let missing = Vec::from_iter(missing.iter().take(NAMED_KEYS_MAX).map(|key| go::quote(key.as_bytes())));
     let advice = if !missing.is_empty() {
-        format!(
-            ": there is no key {}. Create it, or give a default: get('KEY', 'DEFAULT')",
-            missing.join(", ")
-        )
+        let keys = missing.join(", ");
+        format!(": there is no key {keys}. Create it, or give a default: get('KEY', 'DEFAULT')")
     } else if why.contains("undefined") && source.replace(' ', "").contains("|json") {
         ": the filter `json` writes JSON. To read a value that is JSON, use `from_json`".to_owned()
     } else {

@@ -1,0 +1,82 @@
+//! Device commands for a server of version 0.1, which has no `/devices` API. They read and write the device keys
+//! directly.
+
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use solder_base::types::{KeyRange, KeyRev, LeaseId, Revision};
+use solder_client::rpc::KeyValue;
+use solder_control::device::{DEVICES, DeviceName, House, Overview, Part, Report};
+use solder_core::store::RevRecord;
+use solder_edge::devices::{find, level};
+
+use super::unknown;
+use crate::{Failure, Session, store};
+
+/// How long to wait for a board's report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) async fn overview(session: &Session) -> Result<Overview, Failure> {
+    let mut house = House::new(None);
+    let response = session.range(KeyRange::prefix(DEVICES.as_bytes()), "devices").await?;
+    response.kvs.iter().for_each(|kv| house.apply(&record(kv)));
+    Ok(house.overview())
+}
+
+/// Sends a command to the device called `name`. Returns a sentence that describes the result.
+pub(super) async fn set(name: &str, command: &str, session: &Session) -> Result<String, Failure> {
+    let device = find(name, &overview(session).await?).map_err(unknown)?;
+    let text = match command {
+        "toggle" => {
+            let devices = overview(session).await?.devices;
+            let is_on = devices.get(&device.to_string()).and_then(|state| state.is_wanted_on());
+            let is_on = is_on.ok_or_else(|| format!("{device} has no state now: write on or off"))?;
+            if is_on { "off" } else { "on" }.to_owned()
+        }
+        input if input.starts_with("input") => input.to_owned(),
+        text => level(text).map_err(Failure::bad_arguments)?.to_string(),
+    };
+    Ok(format!("{device} is {}", write(&device, &Part::Set, &text, session).await?.state))
+}
+
+/// Presses a simulated button for `held`. Returns its full name.
+pub(super) async fn press(name: &str, held: Duration, session: &Session) -> Result<String, Failure> {
+    let device = find(name, &overview(session).await?).map_err(unknown)?;
+    write(&device, &Part::Press, "on", session).await?;
+    Timer::after(held).await;
+    write(&device, &Part::Press, "off", session).await?;
+    Ok(device.to_string())
+}
+
+/// Writes a command to the device's key, and waits for the board to report the result.
+async fn write(device: &DeviceName, part: &Part, value: &str, session: &Session) -> Result<Report, Failure> {
+    let response = session.client.put(&store::put_request(device.key(part), value)).await?;
+    let revision = store::revision_of(&response.header).unsigned_abs();
+    let started = Instant::now();
+    while started.elapsed() < REPORT_TIMEOUT {
+        let response = session.range(KeyRange::single(device.key(&Part::Info)), "devices").await?;
+        let report = response.kvs.first().and_then(|kv| Report::parse(&kv.value));
+        match report.filter(|report| report.set >= revision) {
+            Some(report) if report.error.is_empty() => return Ok(report),
+            Some(report) => return Err(Failure::error(format!("{device}: {}", report.error))),
+            None => Timer::after(POLL_INTERVAL).await,
+        };
+    }
+    Err(Failure::error(format!(
+        "{device}: {} has not answered yet. It carries out the command when it is back, unless there is a newer one",
+        device.board
+    )))
+}
+
+fn record(kv: &KeyValue) -> RevRecord {
+    RevRecord {
+        rev: KeyRev::new(kv.mod_revision, 0),
+        key: kv.key.clone(),
+        value: kv.value.clone(),
+        create: Revision(kv.create_revision),
+        version: kv.version,
+        lease: LeaseId(kv.lease),
+        tombstone: false,
+    }
+}

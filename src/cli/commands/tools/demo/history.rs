@@ -1,0 +1,49 @@
+//! Gives the devices of a new demo a day of example history, so that the web UI has something to plot.
+
+use std::{io, path::Path};
+
+use solder_edge::devices::{Change, Measured, Told, add_past};
+
+use super::{house, place::Place};
+
+const QUARTER_S: i64 = 900;
+
+/// The changes of the lamp on each board of `house`: minutes ago, the new state, and who switched it.
+const LAMP_CHANGES: [&[(i64, &str, &str)]; 3] = [
+    &[
+        (820, "on", "access anna"),
+        (790, "off", "access anna"),
+        (130, "on", "access ben"),
+        (20, "off", "access anna"),
+    ],
+    &[
+        (900, "on", "wire from n1/button"),
+        (899, "off", "wire from n1/button"),
+        (45, "on", "access anna"),
+        (31, "off", "access anna"),
+    ],
+    &[(1100, "on", "access ben"), (1010, "off", "access ben")],
+];
+
+/// The members must already have created their data directories.
+pub(super) fn add(place: &Place) {
+    for board in 0..place.members().min(LAMP_CHANGES.len()) {
+        if let Err(error) = write(&place.dir.join(format!("n{}", board + 1)), board) {
+            log::warn!("the devices of n{} have no past: {error}", board + 1);
+        }
+    }
+}
+
+fn write(data_dir: &Path, board: usize) -> io::Result<()> {
+    let now = house::now_s();
+    let measured = (-96..0).map(|quarter| {
+        let at_s = now + quarter * QUARTER_S;
+        let last = house::temperature(board, at_s);
+        (at_s, Measured { last, low: last - 0.1, high: last + 0.1 })
+    });
+    add_past(data_dir, "temperature", Told { measured: measured.collect(), ..Told::default() })?;
+    let changes = LAMP_CHANGES[board].iter().map(|&(minutes_ago, state, by)| {
+        (now - minutes_ago * 60, Change { state: state.to_owned(), by: by.to_owned() })
+    });
+    add_past(data_dir, "lamp", Told { changes: changes.collect(), ..Told::default() })
+}
