@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use solder_base::types::{Bytes, EntryId, Error, Index, MembershipChange, NodeId, Outcome, ProposalId, Term};
+use solder_base::types::{Bytes, EntryId, Error, Index, NodeId, Outcome, ProposalId, Term};
 
 use super::{
     Answer, Append, Effect, Event, PeerMessage, RequestId, TransferDone,

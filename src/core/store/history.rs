@@ -1,6 +1,6 @@
 //! Reads the history for watches: all changes from a given revision on, in order.
 
-use solder_base::types::{Error, KeyRange, KeyRev};
+use solder_base::types::{KeyRange, KeyRev};
 
 use super::{ReadError, RevRecord, SliceLimits, Store, StoreError, Table, format};
 
