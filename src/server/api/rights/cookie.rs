@@ -17,7 +17,7 @@ pub(super) fn user_token<'a>(requester: &'a Requester<'_>) -> Option<&'a str> {
     cookie_value(requester.header("cookie")?, USER_COOKIE)
 }
 
-fn value<'a>(cookies: &'a [u8], name: &str) -> Option<&'a str> {
+fn cookie_value<'a>(cookies: &'a [u8], name: &str) -> Option<&'a str> {
     let mut cookies = str::from_utf8(cookies).ok()?.split(';').filter_map(|pair| pair.trim().split_once('='));
     cookies.find(|(other, _)| *other == name).map(|(_, value)| value)
 }
