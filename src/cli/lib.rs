@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Results go to standard output, and an error is one line on standard error. Exit statuses follow etcdctl (see
-//! [`Status`]). A command line that cannot be parsed exits with 2, or with 1 in etcdctl mode, which is when the binary
+//! `Status`). A command line that cannot be parsed exits with 2, or with 1 in etcdctl mode, which is when the binary
 //! is invoked as `etcdctl`.
 
 #[macro_use]

@@ -77,7 +77,7 @@ pub(crate) struct Arguments {
 enum Halt {
     /// A transient error. The mirror reports it and retries after a delay.
     Retry(String),
-    /// A second mirror, or a write whose response was lost, changed the stored checkpoint. The mirror restarts silently.
+    /// A second mirror, or a write whose response was lost, changed the checkpoint. The mirror restarts silently.
     Overtaken,
     /// A permanent error. The command exits.
     Refused(String),
