@@ -240,7 +240,7 @@ impl Member {
 
     /// Checkpoints the remaining lifetimes of access tokens before the leader stops. Boards without a clock resume
     /// counting from the checkpoint.
-    pub(in crate::member) async fn record_accesses(&self) {
+    pub(crate) async fn record_accesses(&self) {
         let left = self.engine.look(|core| {
             let now = core.leases.now();
             let leases =
@@ -262,7 +262,7 @@ impl Member {
 
     /// Background task that publishes this board's own access token to the other boards. It does so once a client token
     /// exists, and again when this board's HTTPS key changes.
-    pub(in crate::member) async fn tell_own_access<T>(&self) -> T {
+    pub(crate) async fn tell_own_access<T>(&self) -> T {
         let me = self.id();
         loop {
             let is_old = |core: &Core| {
@@ -286,7 +286,7 @@ impl Member {
     }
 
     /// Background task that revokes expired access tokens.
-    pub(in crate::member) async fn watch_accesses<T>(&self) -> T {
+    pub(crate) async fn watch_accesses<T>(&self) -> T {
         loop {
             self.until_accessible(true).await;
             self.end_old_accesses().await;

@@ -56,7 +56,7 @@ pub fn address_outward() -> Option<IpAddr> {
 }
 
 /// Like `address_outward`, but for IPv4 only.
-pub(in crate::member) fn address_of_neighbour() -> Option<Ipv4Addr> {
+pub(crate) fn address_of_neighbour() -> Option<Ipv4Addr> {
     v4(address_towards(ANYBODY_V4)).or_else(by_neighbours)
 }
 
@@ -184,7 +184,7 @@ pub fn places_by_name(name: &str, port: u16) -> Vec<PeerUrl> {
 }
 
 /// The address as the host of a URL.
-pub(in crate::member) fn as_host(address: IpAddr) -> String {
+pub(crate) fn as_host(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => address.to_string(),
         IpAddr::V6(address) => format!("[{address}]"),

@@ -56,30 +56,30 @@ const HEAD: &str =
 
 /// The identity of this member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::member) struct Identity {
-    pub(in crate::member) cluster: ClusterId,
-    pub(in crate::member) member: NodeId,
-    pub(in crate::member) name: String,
+pub(crate) struct Identity {
+    pub(crate) cluster: ClusterId,
+    pub(crate) member: NodeId,
+    pub(crate) name: String,
     /// The host name after which the board was named. `None`: the operator chose its name.
-    pub(in crate::member) host_name: Option<String>,
+    pub(crate) host_name: Option<String>,
     /// The name under which the cluster may still have the keys of this board's devices.
-    pub(in crate::member) former_name: Option<String>,
+    pub(crate) former_name: Option<String>,
     /// The name of the member that this board has joined to replace, while the replacement is still undecided.
-    pub(in crate::member) replaces: Option<String>,
+    pub(crate) replaces: Option<String>,
     /// A random number chosen when the directory is created. A board with the same ids but a different incarnation has
     /// lost its data.
-    pub(in crate::member) incarnation: u64,
+    pub(crate) incarnation: u64,
     /// The id of the new cluster while this data is being converted (see `force_new_cluster`).
-    pub(in crate::member) becomes: Option<ClusterId>,
+    pub(crate) becomes: Option<ClusterId>,
     /// A `force-new-cluster` setting in the config file or the environment has already taken effect. Starting without
     /// the setting resets this.
-    pub(in crate::member) is_forced: bool,
+    pub(crate) is_forced: bool,
     /// When this member founded its cluster, alone or with others, in Unix seconds by its own clock. 0: it did not, or the time
     /// is unknown.
-    pub(in crate::member) founded_s: u64,
+    pub(crate) founded_s: u64,
     /// This member's recent process starts. The last one is the running process. Empty if no start has been recorded
     /// yet, or if the last one could not be written.
-    pub(in crate::member) starts: Starts,
+    pub(crate) starts: Starts,
 }
 
 /// The contents of `member.toml`. TOML's integers are signed, so ids are hexadecimal strings, as everywhere.
@@ -160,11 +160,11 @@ impl DataDir {
         cleared().map_err(|error| io_error(&self.path, "cannot be cleared", &error))
     }
 
-    pub(in crate::member) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    pub(in crate::member) fn db(&self) -> PathBuf {
+    pub(crate) fn db(&self) -> PathBuf {
         self.path.join(DB)
     }
 
@@ -173,12 +173,12 @@ impl DataDir {
         tls_dir(&self.path)
     }
 
-    pub(in crate::member) fn wal(&self) -> PathBuf {
+    pub(crate) fn wal(&self) -> PathBuf {
         self.path.join(WAL)
     }
 
     /// Reads the identity from `member.toml`. In an empty directory, writes and returns the result of `founder`.
-    pub(in crate::member) fn identity(
+    pub(crate) fn identity(
         &self,
         founder: impl FnOnce() -> Identity,
     ) -> Result<Identity, OpenError> {
@@ -200,7 +200,7 @@ impl DataDir {
     }
 
     /// Writes this identity to `member.toml`.
-    pub(in crate::member) fn keep(&self, identity: Identity) -> Result<Identity, OpenError> {
+    pub(crate) fn keep(&self, identity: Identity) -> Result<Identity, OpenError> {
         let written = self.write(&identity);
         written.map_err(|error| io_error(&self.path.join(MEMBER), "cannot be written", &error))?;
         Ok(identity)
@@ -208,7 +208,7 @@ impl DataDir {
 
     /// Records another start of this member. Peers remember it, so it must be durable before they learn of it. If the
     /// write fails, for example on a full disk, the member runs without a start count.
-    pub(in crate::member) fn count_start(&self, mut identity: Identity) -> Identity {
+    pub(crate) fn count_start(&self, mut identity: Identity) -> Identity {
         identity.starts.begin(draw());
         if let Err(error) = self.write(&identity) {
             log::warn!(
@@ -223,7 +223,7 @@ impl DataDir {
 
     /// Resets the list of starts (see `Starts::begin_anew`). If the write fails, peers that were offline for a long
     /// time may again conclude that this member's storage was rolled back, and the leader repairs it again.
-    pub(in crate::member) fn begin_starts_anew(&self, identity: &mut Identity) {
+    pub(crate) fn begin_starts_anew(&self, identity: &mut Identity) {
         identity.starts.begin_anew();
         if let Err(error) = self.write(identity) {
             log::warn!("{} cannot be written: {error}", self.path.join(MEMBER).display());
@@ -282,7 +282,7 @@ pub fn is_in_use(data_dir: &Path) -> bool {
 }
 
 /// Is this the name of a file that belongs in a data directory?
-pub(in crate::member) fn is_ours(name: &str) -> bool {
+pub(crate) fn is_ours(name: &str) -> bool {
     let of_member = [LOCK, MEMBER, MEMBER_NEW, MEMBER_OLD, TLS, WAL, DB, LOST_AND_FOUND];
     of_member.iter().chain(&DEVICES).chain(&OF_BOARD).any(|ours| *ours == name)
 }
@@ -293,7 +293,7 @@ pub fn has_data(data_dir: &Path) -> bool {
 }
 
 /// A random nonzero number for incarnations and ids, where 0 means none.
-pub(in crate::member) fn draw() -> u64 {
+pub(crate) fn draw() -> u64 {
     fastrand::u64(1..)
 }
 
@@ -412,7 +412,7 @@ pub fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-pub(in crate::member) fn io_error(path: &Path, what: &str, error: &io::Error) -> OpenError {
+pub(crate) fn io_error(path: &Path, what: &str, error: &io::Error) -> OpenError {
     OpenError(format!(
         "{} {what}: {error}: check the path, its owner and permissions, and that the disk is mounted for writing",
         path.display()

@@ -8,11 +8,11 @@ use solder_core::{store::StoreError, wal::WalError};
 /// Why a member does not start: one line with the problem, the file, and what to do.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct OpenError(pub(in crate::member) String);
+pub struct OpenError(pub(crate) String);
 
 impl OpenError {
     /// There is no store in this directory that could be used.
-    pub(in crate::member) fn no_store(path: &Path, what: &str) -> OpenError {
+    pub(crate) fn no_store(path: &Path, what: &str) -> OpenError {
         OpenError(format!("{}: {what}", path.display()))
     }
 }
@@ -31,7 +31,7 @@ impl From<WalError> for OpenError {
 
 /// Fails if the cluster's feature level is too new for this version. The member would otherwise fail on the first entry
 /// that it does not support.
-pub(in crate::member) fn check_level(settled: u32) -> Result<(), OpenError> {
+pub(crate) fn check_level(settled: u32) -> Result<(), OpenError> {
     let known = Command::level_known();
     if settled <= known {
         return Ok(());

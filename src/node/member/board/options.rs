@@ -17,8 +17,8 @@ use crate::peer::PeerUrl;
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// etcd's defaults.
-pub(in crate::member) const DEFAULT_NAME: &str = "default";
-pub(in crate::member) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+pub(crate) const DEFAULT_NAME: &str = "default";
+pub(crate) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
 /// Start from [`Options::new`]. `Default` only provides the empty fields for it.
 #[derive(Clone, Debug, Default)]
@@ -175,18 +175,18 @@ impl Options {
     }
 
     /// Heartbeat interval and election timeout.
-    pub(in crate::member) fn timeouts_ms(&self) -> (u32, u32) {
+    pub(crate) fn timeouts_ms(&self) -> (u32, u32) {
         let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX).max(1);
         (ms(self.heartbeat), ms(self.election))
     }
 
     /// Sets both, and the request timeout that follows from them.
-    pub(in crate::member) fn set_timeouts(&mut self, heartbeat: Duration, election: Duration) {
+    pub(crate) fn set_timeouts(&mut self, heartbeat: Duration, election: Duration) {
         (self.heartbeat, self.election) = (heartbeat, election);
         self.request_timeout = REQUEST_TIMEOUT + 2 * election;
     }
 
-    pub(in crate::member) fn ticks(&self, time: Duration) -> u32 {
+    pub(crate) fn ticks(&self, time: Duration) -> u32 {
         let ticks = time.as_nanos().div_ceil(self.heartbeat.as_nanos().max(1));
         u32::try_from(ticks).unwrap_or(u32::MAX).max(1)
     }

@@ -26,7 +26,7 @@ use crate::{
 ///   /_solder/access/laptop      {"hash":"9f86..","read_only":false,"prefix":"","cluster":"8e9e05c52164694d"}
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::member) struct Value {
+pub(crate) struct Value {
     /// SHA-256 of the secret.
     hash: String,
     #[serde(default)]
@@ -52,23 +52,23 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl Value {
-    pub(in crate::member) fn new(access: &Access, cluster: ClusterId) -> Value {
+    pub(crate) fn new(access: &Access, cluster: ClusterId) -> Value {
         let Access { hash, rights: Rights { read_only, prefix } } = access;
         let (read_only, prefix) = (*read_only, hex(prefix));
         Value { hash: hex(hash), read_only, prefix, cluster: cluster.to_string(), ..Value::default() }
     }
 
-    pub(in crate::member) fn of_board(self, https_key: &str) -> Value {
+    pub(crate) fn of_board(self, https_key: &str) -> Value {
         Value { https_key: https_key.to_owned(), ..self }
     }
 
     /// Sets the expiry time. A `ttl_s` of 0 means that the token never expires.
-    pub(in crate::member) fn ends_after(self, ttl_s: i64) -> Value {
+    pub(crate) fn ends_after(self, ttl_s: i64) -> Value {
         let until_s = now_s().filter(|_| ttl_s > 0).map_or(0, |now| now.saturating_add_signed(ttl_s));
         Value { until_s, ..self }
     }
 
-    pub(in crate::member) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         serde_json::to_vec(self).expect("an access is text").into()
     }
 
@@ -87,7 +87,7 @@ fn now_s() -> Option<u64> {
 }
 
 /// The name prefix of the boards' own tokens. It is reserved: a client's token cannot have such a name.
-pub(in crate::member) const BOARD: &str = "~";
+pub(crate) const BOARD: &str = "~";
 
 /// The name prefix of key renewal requests, followed by the id of the member that must renew its key. The requests are
 /// stored among the access tokens because every member sees changes there immediately. Older versions skip these rows.
@@ -95,32 +95,32 @@ pub(in crate::member) const BOARD: &str = "~";
 /// ```text
 ///   /_solder/access/~renew.8e9e05c52164694d      empty, or why that member has not renewed its key
 /// ```
-pub(in crate::member) const RENEWAL: &str = "~renew.";
+pub(crate) const RENEWAL: &str = "~renew.";
 
 /// A decoded access token, with its lease and expiry time.
 #[derive(Clone, Debug)]
-pub(in crate::member) struct Known {
-    pub(in crate::member) access: Access,
-    pub(in crate::member) lease: LeaseId,
+pub(crate) struct Known {
+    pub(crate) access: Access,
+    pub(crate) lease: LeaseId,
     until_s: u64,
     https_key: String,
 }
 
 impl Known {
     /// The seconds until expiry, or `None` if the token never expires or this board's clock is not set.
-    pub(in crate::member) fn left_s(&self) -> Option<u64> {
+    pub(crate) fn left_s(&self) -> Option<u64> {
         let now_s = now_s().filter(|_| self.until_s > 0)?;
         Some(self.until_s.saturating_sub(now_s))
     }
 
-    pub(in crate::member) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.left_s() == Some(0)
     }
 }
 
 /// All access tokens by name, and the other rows that are stored under the same prefix.
 #[derive(Default)]
-pub(in crate::member) struct Accesses {
+pub(crate) struct Accesses {
     known: BTreeMap<String, Known>,
     /// See `RENEWAL`.
     renewals: BTreeMap<String, Bytes>,
@@ -133,7 +133,7 @@ pub(in crate::member) struct Accesses {
 impl Accesses {
     /// Replaces the contents with the rows from the store. `ours` holds the ids of this cluster and of the cluster it
     /// was restored from.
-    pub(in crate::member) fn update(&mut self, stored: Vec<StoredAccess>, ours: [ClusterId; 2]) {
+    pub(crate) fn update(&mut self, stored: Vec<StoredAccess>, ours: [ClusterId; 2]) {
         self.https_ca = HttpsCa::read(&stored, &ours.map(|cluster| cluster.to_string()));
         let (renewals, stored): (Vec<_>, Vec<_>) =
             stored.into_iter().partition(|row| row.name.starts_with(RENEWAL));
@@ -149,29 +149,29 @@ impl Accesses {
     }
 
     /// Wakes all waiting tasks, because a credential's rights may have changed.
-    pub(in crate::member) fn wake(&mut self) {
+    pub(crate) fn wake(&mut self) {
         std::mem::take(&mut self.waiting).into_values().for_each(Waker::wake);
     }
 
-    pub(in crate::member) fn is_any(&self) -> bool {
+    pub(crate) fn is_any(&self) -> bool {
         self.known.keys().any(|name| !name.starts_with(BOARD))
     }
 
     /// Returns `Some` if `member` has been asked to renew its key. The value is empty, or says why it has not renewed.
-    pub(in crate::member) fn renewal(&self, member: NodeId) -> Option<&Bytes> {
+    pub(crate) fn renewal(&self, member: NodeId) -> Option<&Bytes> {
         self.renewals.get(&format!("{RENEWAL}{member}"))
     }
 
-    pub(in crate::member) fn https_ca(&self) -> &HttpsCa {
+    pub(crate) fn https_ca(&self) -> &HttpsCa {
         &self.https_ca
     }
 
     /// The hash of the HTTPS key that `member` has published, or an empty string if it has published none.
-    pub(in crate::member) fn https_key(&self, member: NodeId) -> &str {
+    pub(crate) fn https_key(&self, member: NodeId) -> &str {
         self.known.get(&format!("{BOARD}{member}")).map_or("", |known| &known.https_key)
     }
 
-    pub(in crate::member) fn known(&self) -> &BTreeMap<String, Known> {
+    pub(crate) fn known(&self) -> &BTreeMap<String, Known> {
         &self.known
     }
 
@@ -186,7 +186,7 @@ impl Accesses {
 impl Core {
     /// The rights of this credential. A board's token is valid only while the board is a member. A browser's credential
     /// is valid only while its underlying access token is.
-    pub(in crate::member) fn rights(&self, credential: &Credential) -> Option<&Rights> {
+    pub(crate) fn rights(&self, credential: &Credential) -> Option<&Rights> {
         if let Some(access) = credential.name.strip_prefix(BROWSER) {
             let used = self.accesses.rights(credential).and_then(|_| self.accesses.known.get(access));
             return used.filter(|used| !used.is_over()).map(|used| &used.access.rights);
@@ -220,7 +220,7 @@ impl Member {
         self.until_accesses(|core| core.accesses.is_any() == is).await;
     }
 
-    pub(in crate::member) async fn until_accesses(&self, holds: impl Fn(&Core) -> bool) {
+    pub(crate) async fn until_accesses(&self, holds: impl Fn(&Core) -> bool) {
         let place = Place { member: self, number: Cell::new(None) };
         poll_fn(|context| {
             self.engine.look(|core| {

@@ -57,7 +57,7 @@ fn everywhere(url: &str) -> Option<Url> {
 
 /// The URLs to publish, before wildcards are resolved. If clients have access tokens and all configured URLs are
 /// loopback URLs, returns the HTTPS URL instead.
-pub(in crate::member) fn told(options: &Options, is_accessible: bool) -> Vec<String> {
+pub(crate) fn told(options: &Options, is_accessible: bool) -> Vec<String> {
     let is_for_others =
         options.client_urls.iter().any(|url| Url::parse(url).is_ok_and(|url| !url.is_loopback()));
     if is_accessible && !is_for_others {
@@ -68,7 +68,7 @@ pub(in crate::member) fn told(options: &Options, is_accessible: bool) -> Vec<Str
 }
 
 /// A background task that republishes this board's client URLs whenever its address changes.
-pub(in crate::member) async fn publish<T>(member: Member) -> T {
+pub(crate) async fn publish<T>(member: Member) -> T {
     let (mut before, mut told_before) = (None, None);
     loop {
         let is_accessible = member.is_accessible();

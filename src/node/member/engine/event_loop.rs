@@ -73,13 +73,13 @@ pub struct Failure {
 }
 
 impl Failure {
-    pub(in crate::member) fn lasting(why: String) -> Failure {
+    pub(crate) fn lasting(why: String) -> Failure {
         Failure { why, is_lasting: true }
     }
 }
 
 /// A request to the engine from another task on the main thread.
-pub(in crate::member) enum Ask {
+pub(crate) enum Ask {
     Propose(Bytes, Proposer),
     /// A linearizable query. It runs after Raft has confirmed the read.
     Read(Box<dyn Query>),
@@ -97,7 +97,7 @@ pub(in crate::member) enum Ask {
 }
 
 /// The task that is waiting for the result of a proposal.
-pub(in crate::member) struct Proposer {
+pub(crate) struct Proposer {
     /// The name of the command, for log messages.
     pub(super) what: &'static str,
     pub(super) slot: ResultSlot<Applied>,
@@ -105,16 +105,16 @@ pub(in crate::member) struct Proposer {
 }
 
 impl Proposer {
-    pub(in crate::member) fn new(what: &'static str, slot: ResultSlot<Applied>) -> Proposer {
+    pub(crate) fn new(what: &'static str, slot: ResultSlot<Applied>) -> Proposer {
         Proposer { what, slot, asked_at: Instant::now() }
     }
 }
 
 /// The state of the event loop. It is shared by all `Member` handles and the future that runs the loop.
-pub(in crate::member) struct Engine {
-    pub(in crate::member) options: Options,
+pub(crate) struct Engine {
+    pub(crate) options: Options,
     /// The identity at startup. See `written` for fields that can change later.
-    pub(in crate::member) identity: Identity,
+    pub(crate) identity: Identity,
     /// The current contents of `member.toml`.
     written: RefCell<Identity>,
     core: RefCell<Core>,
@@ -125,33 +125,33 @@ pub(in crate::member) struct Engine {
     watching: RefCell<Vec<Waker>>,
     /// Like `watching`, but these tasks are woken only on a tick.
     watching_ticks: RefCell<Vec<Waker>>,
-    pub(in crate::member) queries: Rc<Budget>,
+    pub(crate) queries: Rc<Budget>,
     /// Limits concurrent queries from `WatchStream::measure_rest`.
     #[cfg(feature = "grpc")]
-    pub(in crate::member) measuring: Rc<Budget>,
+    pub(crate) measuring: Rc<Budget>,
     /// The memory budget for values that are being read. A value counts until its response is sent.
-    pub(in crate::member) answers: Rc<Budget>,
+    pub(crate) answers: Rc<Budget>,
     /// The memory budget for large events. An event counts until it has been sent to all its watchers.
-    pub(in crate::member) events: Rc<Budget>,
+    pub(crate) events: Rc<Budget>,
     stage: Cell<Stage>,
     threads: Threads,
     inbox: Arc<Inbox>,
     /// `None` if this member has no peer connections.
     peers: RefCell<Option<Peers>>,
-    pub(in crate::member) questions: RefCell<Questions>,
+    pub(crate) questions: RefCell<Questions>,
     /// The revision at which to hash the keys next. A newer request replaces an older one.
-    pub(in crate::member) to_check: Rc<Slot<Revision>>,
-    pub(in crate::member) logins: RefCell<Logins>,
+    pub(crate) to_check: Rc<Slot<Revision>>,
+    pub(crate) logins: RefCell<Logins>,
     /// This board's keys and certificates, with which boards authenticate each other. They are created when the first
     /// board is invited.
-    pub(in crate::member) trust: RefCell<Option<BoardTls>>,
+    pub(crate) trust: RefCell<Option<BoardTls>>,
     /// The hex-encoded SHA-256 of this board's HTTPS key. Empty if the board has no key of its own.
-    pub(in crate::member) https_key: RefCell<String>,
+    pub(crate) https_key: RefCell<String>,
     /// Held by the task that creates or renews the keys.
-    pub(in crate::member) opening: Arc<smol::lock::Mutex<()>>,
+    pub(crate) opening: Arc<smol::lock::Mutex<()>>,
     /// The thread that wrote renewed keys leaves them here, in case the task that requested them was dropped.
-    pub(in crate::member) renewed: Arc<std::sync::Mutex<Option<BoardTls>>>,
-    pub(in crate::member) beats: Beats,
+    pub(crate) renewed: Arc<std::sync::Mutex<Option<BoardTls>>>,
+    pub(crate) beats: Beats,
     /// Keeps the directory locked as long as any part of the member exists.
     dir: DataDir,
 }
@@ -165,7 +165,7 @@ enum Stage {
 }
 
 impl Engine {
-    pub(in crate::member) fn start(opened: Opened, peers: Option<Peers>) -> Rc<Engine> {
+    pub(crate) fn start(opened: Opened, peers: Option<Peers>) -> Rc<Engine> {
         let inbox = Arc::new(Inbox::default());
         let beats = Beats::new();
         let Opened { options, identity, mut replica, store, member_table, leases, backend, log, trust, dir } =
@@ -186,7 +186,7 @@ impl Engine {
         core.take_over_alarm();
         let store_options = store_thread::Options {
             origin: identity.member,
-            replay_until: core.positions.replay_until,
+            replay_until: core.storage.positions.replay_until,
             piece_bytes: TRANSFER_PIECE_BYTES,
             flush_interval: options.flush_interval,
             pending_bytes_max: options.store.pending_bytes_max,
@@ -224,7 +224,7 @@ impl Engine {
     }
 
     /// Calls `act` with the peer connections. Fails if there are none, for example because the member is stopping.
-    pub(in crate::member) fn with_peers<T>(
+    pub(crate) fn with_peers<T>(
         &self,
         act: impl FnOnce(&Peers) -> Result<T, String>,
     ) -> Result<T, String> {
@@ -233,29 +233,29 @@ impl Engine {
     }
 
     /// Returns whether this board has the CA key, which it needs to admit other boards.
-    pub(in crate::member) fn has_ca_key(&self) -> bool {
+    pub(crate) fn has_ca_key(&self) -> bool {
         self.trust.borrow().as_ref().is_some_and(BoardTls::has_ca_key)
     }
 
-    pub(in crate::member) fn tls_dir(&self) -> PathBuf {
+    pub(crate) fn tls_dir(&self) -> PathBuf {
         self.dir.tls_dir()
     }
 
     /// Calls `read` with the current contents of `member.toml`.
-    pub(in crate::member) fn written<T>(&self, read: impl FnOnce(&Identity) -> T) -> T {
+    pub(crate) fn written<T>(&self, read: impl FnOnce(&Identity) -> T) -> T {
         read(&self.written.borrow())
     }
 
     /// Changes the names in `member.toml`. If the write fails, the change lasts only until the next start. This blocks
     /// on the disk, but the file is small and is rewritten only a few times in a member's life.
-    pub(in crate::member) fn rewrite(&self, change: impl FnOnce(&mut Identity)) -> Result<(), OpenError> {
+    pub(crate) fn rewrite(&self, change: impl FnOnce(&mut Identity)) -> Result<(), OpenError> {
         let mut written = self.written.borrow_mut();
         change(&mut written);
         self.dir.keep(written.clone()).map(drop)
     }
 
     /// Queues a request for the next turn.
-    pub(in crate::member) fn ask(&self, ask: Ask) {
+    pub(crate) fn ask(&self, ask: Ask) {
         let mut asked = self.asked.borrow_mut();
         asked.push(ask);
         if asked.len() == 1 {
@@ -264,30 +264,30 @@ impl Engine {
     }
 
     /// Queues a request for the next turn and waits for the response.
-    pub(in crate::member) async fn request<T>(&self, ask: impl FnOnce(Rc<Slot<T>>) -> Ask) -> T {
+    pub(crate) async fn request<T>(&self, ask: impl FnOnce(Rc<Slot<T>>) -> Ask) -> T {
         let slot = Slot::new();
         self.ask(ask(slot.clone()));
         slot.get().await
     }
 
     /// Schedules a turn, for work that does not arrive as a request.
-    pub(in crate::member) fn nudge(&self) {
+    pub(crate) fn nudge(&self) {
         self.waker.borrow().wake_by_ref();
     }
 
-    pub(in crate::member) fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.stage.get() != Stage::Running
     }
 
     /// Has every other voter been connected for a while?
-    pub(in crate::member) fn is_healthy(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         let voters = self.look(|core| core.voters());
         voters.into_iter().all(|id| id == self.identity.member || self.is_connected(id))
     }
 
     /// Returns whether the connection to `id` has been up for etcd's health interval. A newer connection may drop
     /// again.
-    pub(in crate::member) fn is_connected(&self, id: NodeId) -> bool {
+    pub(crate) fn is_connected(&self, id: NodeId) -> bool {
         const STEADY: Duration = Duration::from_secs(5);
         self.peer_figures()
             .iter()
@@ -295,35 +295,35 @@ impl Engine {
     }
 
     /// Like `is_connected`, but also counts a connection that was only just established.
-    pub(in crate::member) fn is_reached(&self, id: NodeId) -> bool {
+    pub(crate) fn is_reached(&self, id: NodeId) -> bool {
         self.reached().contains(&id)
     }
 
     /// The members that have an active connection with this member.
-    pub(in crate::member) fn reached(&self) -> Vec<NodeId> {
+    pub(crate) fn reached(&self) -> Vec<NodeId> {
         self.peer_figures().iter().filter(|peer| peer.is_active).map(|peer| peer.id).collect()
     }
 
-    pub(in crate::member) fn peer_figures(&self) -> Vec<PeerFigures> {
+    pub(crate) fn peer_figures(&self) -> Vec<PeerFigures> {
         self.peers.borrow().as_ref().map_or_else(Vec::new, Peers::figures)
     }
 
-    pub(in crate::member) fn peer_reach(&self) -> Vec<PeerReach> {
+    pub(crate) fn peer_reach(&self) -> Vec<PeerReach> {
         self.peers.borrow().as_ref().map_or_else(Vec::new, Peers::reach)
     }
 
     /// Calls `look` with mutable access to the core's state.
-    pub(in crate::member) fn look<T>(&self, look: impl FnOnce(&mut Core) -> T) -> T {
+    pub(crate) fn look<T>(&self, look: impl FnOnce(&mut Core) -> T) -> T {
         look(&mut self.core.borrow_mut())
     }
 
     /// Waits until a condition on the engine's state holds.
-    pub(in crate::member) async fn until(&self, mut holds: impl FnMut(&mut Core) -> bool) {
+    pub(crate) async fn until(&self, mut holds: impl FnMut(&mut Core) -> bool) {
         self.until_among(&self.watching, |core| holds(core).then_some(())).await;
     }
 
     /// Like [Engine::until], but waits for at most `limit`. Returns whether the condition was met.
-    pub(in crate::member) async fn until_within(
+    pub(crate) async fn until_within(
         &self,
         limit: Duration,
         holds: impl FnMut(&mut Core) -> bool,
@@ -332,18 +332,18 @@ impl Engine {
     }
 
     /// Waits until a leader is known.
-    pub(in crate::member) async fn leader(&self) -> NodeId {
+    pub(crate) async fn leader(&self) -> NodeId {
         self.until_among(&self.watching, |core| core.leader()).await
     }
 
     /// Like [Engine::until], but checks only after each tick. Use it for long-lived waits, which would otherwise slow
     /// down every request.
-    pub(in crate::member) async fn until_seen_at_a_tick(&self, mut holds: impl FnMut(&mut Core) -> bool) {
+    pub(crate) async fn until_seen_at_a_tick(&self, mut holds: impl FnMut(&mut Core) -> bool) {
         self.find_at_a_tick(|core| holds(core).then_some(())).await;
     }
 
     /// Calls `find` now and after each tick, until it returns a value.
-    pub(in crate::member) async fn find_at_a_tick<T>(&self, find: impl FnMut(&mut Core) -> Option<T>) -> T {
+    pub(crate) async fn find_at_a_tick<T>(&self, find: impl FnMut(&mut Core) -> Option<T>) -> T {
         self.until_among(&self.watching_ticks, find).await
     }
 
@@ -364,7 +364,7 @@ impl Engine {
 
     /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending changes to the
     /// database. Each step has a timeout.
-    pub(in crate::member) async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         if self.is_stopping() {
             return self.until(|_| self.stage.get() == Stage::Stopped).await;
         }
@@ -374,9 +374,9 @@ impl Engine {
         // The flush may time out, so send the final jobs to the WAL first.
         self.threads.log.send_all(&mut self.look(Core::end_log));
         // Wait only for entries applied so far, so that later writes by other members cannot delay shutdown.
-        let applied = self.look(|core| core.positions.applied);
+        let applied = self.look(|core| core.storage.positions.applied);
         self.ask(Ask::Store(StoreJob::FlushAll));
-        if !self.until_within(STOP_FLUSH_MAX, |core| core.positions.flushed >= applied).await {
+        if !self.until_within(STOP_FLUSH_MAX, |core| core.storage.positions.flushed >= applied).await {
             log::warn!("stopping without a last flush: the log holds what it would have written");
         }
         let peers = self.peers.borrow_mut().take();
@@ -431,10 +431,10 @@ impl Engine {
             core.warn_without_leader(&self.peer_reach());
         }
         self.tell_peers(&mut core);
-        if mem::take(&mut core.is_whole_again) {
+        if mem::take(&mut core.storage.is_whole_again) {
             self.dir.begin_starts_anew(&mut self.written.borrow_mut());
         }
-        if let Some(revision) = core.keys_to_check.take() {
+        if let Some(revision) = core.alarms.keys_to_check.take() {
             self.to_check.put(revision);
         }
         self.threads.log.send_all(&mut core.outbox.to_log);
@@ -474,7 +474,7 @@ impl Engine {
     }
 
     /// How long a request waits for its response.
-    pub(in crate::member) fn request_timeout(&self) -> Duration {
+    pub(crate) fn request_timeout(&self) -> Duration {
         self.look(|core| core.options.request_timeout)
     }
 
@@ -524,7 +524,7 @@ impl Clock {
 const STOP_FLUSH_MAX: Duration = Duration::from_secs(20);
 
 /// Runs the member until it stops or fails.
-pub(in crate::member) async fn run(engine: Rc<Engine>) -> Result<(), Failure> {
+pub(crate) async fn run(engine: Rc<Engine>) -> Result<(), Failure> {
     let mut clock =
         Clock { tick: Timer::after(engine.options.heartbeat), alarm: Timer::never(), alarm_at: None };
     poll_fn(|context| engine.poll(context, &mut clock)).await

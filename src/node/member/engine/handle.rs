@@ -10,10 +10,10 @@ use crate::member::threads::pins::Pin;
 /// A handle to a running member. It is cheap to clone and cannot leave the main thread.
 #[derive(Clone)]
 pub struct Member {
-    pub(in crate::member) engine: Rc<Engine>,
+    pub(crate) engine: Rc<Engine>,
     /// The auth revision at which the client's writes through this handle were authorized. `None` for the cluster's
     /// internal handles.
-    pub(in crate::member) allowed_at: Cell<Option<u64>>,
+    pub(crate) allowed_at: Cell<Option<u64>>,
 }
 
 /// The header that every response carries.
@@ -35,7 +35,7 @@ pub struct Applied {
 }
 
 impl Applied {
-    pub(in crate::member) fn map(self, change: impl FnOnce(Outcome) -> Outcome) -> Applied {
+    pub(crate) fn map(self, change: impl FnOnce(Outcome) -> Outcome) -> Applied {
         Applied { outcome: change(self.outcome), ..self }
     }
 }

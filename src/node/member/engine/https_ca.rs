@@ -6,32 +6,32 @@ use solder_base::types::{Bytes, NodeId, from_hex};
 use crate::member::threads::access_feed::StoredAccess;
 
 /// The name prefix of these rows.
-pub(in crate::member) const ROW: &str = "~ca";
+pub(crate) const ROW: &str = "~ca";
 
 /// The row `~ca`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::member) struct Row {
-    pub(in crate::member) cluster: String,
+pub(crate) struct Row {
+    pub(crate) cluster: String,
     /// A random number that identifies a pending request for a new CA. Empty if there is no request.
     #[serde(default)]
-    pub(in crate::member) wanted: String,
+    pub(crate) wanted: String,
     /// The current CA certificate as hex-encoded DER. Empty if the members' CA also signs the HTTPS certificates.
     #[serde(default)]
-    pub(in crate::member) certificate: String,
+    pub(crate) certificate: String,
 }
 
 /// The decoded state of all `~ca` rows.
 #[derive(Clone, Debug, Default)]
-pub(in crate::member) struct HttpsCa {
-    pub(in crate::member) row: Row,
-    pub(in crate::member) certificate: Bytes,
+pub(crate) struct HttpsCa {
+    pub(crate) row: Row,
+    pub(crate) certificate: Bytes,
     /// For each member id, the request number (`Row::wanted`) that the member has agreed to.
     agreed: Vec<(String, Bytes)>,
 }
 
 impl HttpsCa {
     /// Ignores a `~ca` row that was copied along with another cluster's data.
-    pub(in crate::member) fn read(rows: &[StoredAccess], ours: &[String]) -> HttpsCa {
+    pub(crate) fn read(rows: &[StoredAccess], ours: &[String]) -> HttpsCa {
         let row = rows
             .iter()
             .find(|row| row.name == ROW)
@@ -46,7 +46,7 @@ impl HttpsCa {
         HttpsCa { certificate: certificate.unwrap_or_default().into(), agreed: agreed.collect(), row }
     }
 
-    pub(in crate::member) fn has_agreed(&self, member: NodeId) -> bool {
+    pub(crate) fn has_agreed(&self, member: NodeId) -> bool {
         let member = member.to_string();
         self.agreed.iter().any(|(id, wanted)| *id == member && wanted[..] == *self.row.wanted.as_bytes())
     }

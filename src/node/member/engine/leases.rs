@@ -19,47 +19,47 @@ const AGAIN_SOON: Duration = Duration::from_millis(100);
 const AGAIN_LATER: Duration = Duration::from_secs(60);
 
 /// The lessor, its clock, and its promotion state.
-pub(in crate::member) struct Leases {
-    pub(in crate::member) lessor: Lessor,
+pub(crate) struct Leases {
+    pub(crate) lessor: Lessor,
     since: Instant,
     /// The term in which a linearizable read is pending. If the read succeeds, the lessor is promoted.
     asked_in: Option<Term>,
 }
 
 impl Leases {
-    pub(in crate::member) fn new(options: Options, store: &store::Store) -> Result<Leases, StoreError> {
+    pub(crate) fn new(options: Options, store: &store::Store) -> Result<Leases, StoreError> {
         let mut leases = Leases { lessor: Lessor::new(options), since: Instant::now(), asked_in: None };
         leases.restore(store.leases()?);
         Ok(leases)
     }
 
     /// Replaces all leases.
-    pub(in crate::member) fn restore(&mut self, leases: Vec<(LeaseId, store::Lease)>) {
+    pub(crate) fn restore(&mut self, leases: Vec<(LeaseId, store::Lease)>) {
         let leases = leases.into_iter();
         self.lessor.restore(leases.map(|(id, lease)| (id, lease.ttl_s, lease.remaining_s)));
     }
 
     /// The election timeout determines the shortest TTL.
-    pub(in crate::member) fn set_election(&mut self, election: Duration) {
+    pub(crate) fn set_election(&mut self, election: Duration) {
         self.lessor.set_ttl_min(lease::ttl_min_s(election));
     }
 
-    pub(in crate::member) fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.since.elapsed()
     }
 
-    pub(in crate::member) fn at(&self, moment: Duration) -> Instant {
+    pub(crate) fn at(&self, moment: Duration) -> Instant {
         self.since + moment
     }
 
-    pub(in crate::member) fn applied(&mut self, changes: &[Change]) {
+    pub(crate) fn applied(&mut self, changes: &[Change]) {
         let now = self.now();
         changes.iter().for_each(|change| self.lessor.applied(change, now));
     }
 
     /// Updates the leadership state. `term` is `Some` if this member is the Raft leader. Returns true if the caller
     /// must start a linearizable read to find out when the leader is ready to serve.
-    pub(in crate::member) fn led_by_us(&mut self, term: Option<Term>) -> bool {
+    pub(crate) fn led_by_us(&mut self, term: Option<Term>) -> bool {
         if self.lessor.leads() == term {
             return false;
         }
@@ -68,7 +68,7 @@ impl Leases {
     }
 
     /// Handles the result of the read that `led_by_us` asked for. `term` is `Some` if this member is still the leader.
-    pub(in crate::member) fn serves(&mut self, serves: bool, term: Option<Term>) {
+    pub(crate) fn serves(&mut self, serves: bool, term: Option<Term>) {
         let asked_in = self.asked_in.take();
         if serves
             && asked_in == term
@@ -78,12 +78,12 @@ impl Leases {
         }
     }
 
-    pub(in crate::member) fn due(&mut self) -> Vec<Command> {
+    pub(crate) fn due(&mut self) -> Vec<Command> {
         self.lessor.due(self.now())
     }
 
     /// Tells the lessor that one of its commands was rejected and will not take effect, and when to retry it.
-    pub(in crate::member) fn refused(&mut self, command: &Command, was_in_log: bool) {
+    pub(crate) fn refused(&mut self, command: &Command, was_in_log: bool) {
         let again = self.now() + if was_in_log { AGAIN_LATER } else { AGAIN_SOON };
         self.lessor.refused(command, again);
     }

@@ -39,13 +39,13 @@ struct Known {
 }
 
 #[derive(Default)]
-pub(in crate::member) struct Logins {
+pub(crate) struct Logins {
     known: HashMap<String, Known>,
 }
 
 impl Logins {
     /// Adds a login that this member issued or that another member has verified.
-    pub(in crate::member) fn add(&mut self, token: String, login: Login, ttl: Duration, now: Instant) {
+    pub(crate) fn add(&mut self, token: String, login: Login, ttl: Duration, now: Instant) {
         if self.known.len() >= KNOWN_MAX {
             self.known.retain(|_, known| now < known.until);
         }
@@ -59,7 +59,7 @@ impl Logins {
     }
 
     /// Returns the token's login and extends its lifetime.
-    pub(in crate::member) fn used(&mut self, token: &str, now: Instant) -> Option<Login> {
+    pub(crate) fn used(&mut self, token: &str, now: Instant) -> Option<Login> {
         let known = self.known.get_mut(token)?;
         if now >= known.until {
             self.known.remove(token);
@@ -71,14 +71,14 @@ impl Logins {
 }
 
 /// Generates a new token that is issued by `member`.
-pub(in crate::member) fn make_token(member: NodeId) -> String {
+pub(crate) fn make_token(member: NodeId) -> String {
     const LETTERS: &[u8; 64] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijkl";
     let letters = draw().map(|byte| char::from(LETTERS[usize::from(byte % 64)]));
     format!("{}.{member}", String::from_iter(letters))
 }
 
 /// The member that issued the token.
-pub(in crate::member) fn maker(token: &str) -> Option<NodeId> {
+pub(crate) fn maker(token: &str) -> Option<NodeId> {
     let (_, member) = token.rsplit_once('.')?;
     u64::from_str_radix(member, 16).ok().map(NodeId)
 }

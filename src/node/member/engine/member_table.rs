@@ -12,10 +12,10 @@ use crate::peer::{ListedMember, MemberAddress, MemberList, PeerTable, PeerUrl};
 
 /// The rows as applied on this board, plus what this board has learned about members from other sources.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::member) struct MemberTable {
+pub(crate) struct MemberTable {
     rows: BTreeMap<NodeId, MemberRow>,
-    pub(in crate::member) cluster: ClusterRow,
-    pub(in crate::member) users: Rc<AuthState>,
+    pub(crate) cluster: ClusterRow,
+    pub(crate) users: Rc<AuthState>,
     /// Members whose addition has not been applied yet. Their votes may be needed to commit it.
     coming: BTreeMap<NodeId, MemberRow>,
     /// URLs at which discovery has found members.
@@ -29,7 +29,7 @@ pub(in crate::member) struct MemberTable {
 
 impl MemberTable {
     /// Skips member rows in a format that this version cannot read.
-    pub(in crate::member) fn new(rows: &[(NodeId, Bytes)]) -> MemberTable {
+    pub(crate) fn new(rows: &[(NodeId, Bytes)]) -> MemberTable {
         let mut member_table = MemberTable::default();
         for (id, row) in rows {
             match *id {
@@ -49,7 +49,7 @@ impl MemberTable {
     }
 
     /// Replaces all rows.
-    pub(in crate::member) fn update(&mut self, rows: &[(NodeId, Bytes)]) {
+    pub(crate) fn update(&mut self, rows: &[(NodeId, Bytes)]) {
         let before = mem::replace(self, MemberTable::new(rows));
         self.coming.clone_from(&before.coming);
         self.coming.retain(|id, _| !self.rows.contains_key(id));
@@ -60,7 +60,7 @@ impl MemberTable {
         (self.hints, self.told, self.given) = (hints, before.told, before.given);
     }
 
-    pub(in crate::member) fn appended(&mut self, entry: &Entry) {
+    pub(crate) fn appended(&mut self, entry: &Entry) {
         if let Payload::Membership {
             change: MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id),
             info,
@@ -75,12 +75,12 @@ impl MemberTable {
     ///
     /// This uses `newest` because, after a power cut, a member may exist only in log entries that no leader has
     /// confirmed as committed yet.
-    pub(in crate::member) fn heard_of(&mut self, id: NodeId, url: PeerUrl) -> bool {
+    pub(crate) fn heard_of(&mut self, id: NodeId, url: PeerUrl) -> bool {
         self.newest(id).is_some() && self.hints.insert(id, url.clone()) != Some(url)
     }
 
     /// Records the voters in a member list received from `url`. Returns false if nothing changed.
-    pub(in crate::member) fn heard_of_all(&mut self, told: MemberList, url: PeerUrl) -> bool {
+    pub(crate) fn heard_of_all(&mut self, told: MemberList, url: PeerUrl) -> bool {
         let voters = told.members.into_iter().filter(|entry| !entry.is_learner);
         let rows = voters.filter_map(|entry| Some((entry.id, MemberRow::decode(&entry.row).ok()?)));
         let mut rows: BTreeMap<NodeId, MemberRow> = rows.collect();
@@ -92,7 +92,7 @@ impl MemberTable {
         is_news
     }
 
-    pub(in crate::member) fn row(&self, id: NodeId) -> Option<&MemberRow> {
+    pub(crate) fn row(&self, id: NodeId) -> Option<&MemberRow> {
         self.rows.get(&id)
     }
 
@@ -102,17 +102,17 @@ impl MemberTable {
     }
 
     /// The row of a member, even if its addition has not been applied yet.
-    pub(in crate::member) fn newest(&self, id: NodeId) -> Option<&MemberRow> {
+    pub(crate) fn newest(&self, id: NodeId) -> Option<&MemberRow> {
         self.rows.get(&id).or(self.coming.get(&id))
     }
 
     /// The peer URLs of a member, even if its addition has not been applied yet.
-    pub(in crate::member) fn peer_urls(&self, id: NodeId) -> &[String] {
+    pub(crate) fn peer_urls(&self, id: NodeId) -> &[String] {
         self.newest(id).map_or(&[], |row| &row.peer_urls)
     }
 
     /// All members, in the order of their ids.
-    pub(in crate::member) fn infos(&self, membership: &Membership) -> Vec<MemberInfo> {
+    pub(crate) fn infos(&self, membership: &Membership) -> Vec<MemberInfo> {
         let info = |id| {
             let MemberRow { name, peer_urls, client_urls, .. } = self.newest(id).cloned().unwrap_or_default();
             MemberInfo { id, name, peer_urls, client_urls, is_learner: membership.learners.contains(&id) }
@@ -121,33 +121,33 @@ impl MemberTable {
     }
 
     /// Do the members identify each other by keys?
-    pub(in crate::member) fn goes_by_keys(&self) -> bool {
+    pub(crate) fn goes_by_keys(&self) -> bool {
         self.rows.values().any(|row| !row.key.is_empty())
     }
 
     /// Each member's id in hexadecimal, and its name.
-    pub(in crate::member) fn names(&self) -> impl Iterator<Item = (String, String)> + '_ {
+    pub(crate) fn names(&self) -> impl Iterator<Item = (String, String)> + '_ {
         let ids = self.rows.keys().chain(self.coming.keys().filter(|id| !self.rows.contains_key(id)));
         ids.map(|id| (id.to_string(), self.name(*id).to_owned()))
     }
 
     /// The member's name, or an empty string if it is unknown.
-    pub(in crate::member) fn name(&self, id: NodeId) -> &str {
+    pub(crate) fn name(&self, id: NodeId) -> &str {
         let told = self.newest(id).map(|row| row.name.as_str()).filter(|name| !name.is_empty());
         told.or_else(|| self.given.get(&id).map(String::as_str)).unwrap_or_default()
     }
 
-    pub(in crate::member) fn give_names(&mut self, names: impl IntoIterator<Item = (NodeId, String)>) {
+    pub(crate) fn give_names(&mut self, names: impl IntoIterator<Item = (NodeId, String)>) {
         self.given.extend(names);
     }
 
     /// Returns whether a member other than `except` has this name.
-    pub(in crate::member) fn is_called(&self, name: &str, except: NodeId) -> bool {
+    pub(crate) fn is_called(&self, name: &str, except: NodeId) -> bool {
         self.rows.iter().any(|(id, row)| *id != except && row.name == name)
     }
 
     /// Returns whether a member other than `except` has one of these peer URLs.
-    pub(in crate::member) fn has_peer_url(&self, urls: &[String], except: Option<NodeId>) -> bool {
+    pub(crate) fn has_peer_url(&self, urls: &[String], except: Option<NodeId>) -> bool {
         self.rows
             .iter()
             .filter(|(id, _)| Some(**id) != except)
@@ -156,13 +156,13 @@ impl MemberTable {
 
     /// The highest feature level that all members support. It is 0 if a member has never served, because that member's
     /// version is unknown.
-    pub(in crate::member) fn level(&self, membership: &Membership) -> u32 {
+    pub(crate) fn level(&self, membership: &Membership) -> u32 {
         let level = |id| self.rows.get(&id).map_or(0, |row| row.level);
         membership.members().map(level).min().unwrap_or(0)
     }
 
     /// The member list to send to boards that request it. A row that this version cannot read is sent as an empty row.
-    pub(in crate::member) fn entries(&self, membership: &Membership) -> Vec<ListedMember> {
+    pub(crate) fn entries(&self, membership: &Membership) -> Vec<ListedMember> {
         let entry = |id| ListedMember {
             id,
             is_learner: membership.learners.contains(&id),

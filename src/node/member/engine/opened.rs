@@ -21,15 +21,15 @@ use crate::{
 
 /// A member that is ready to run.
 pub struct Opened {
-    pub(in crate::member) options: Options,
-    pub(in crate::member) identity: Identity,
-    pub(in crate::member) replica: Replica,
-    pub(in crate::member) store: Store,
-    pub(in crate::member) member_table: MemberTable,
-    pub(in crate::member) leases: Leases,
-    pub(in crate::member) backend: Arc<dyn Backend>,
-    pub(in crate::member) log: Log,
-    pub(in crate::member) trust: Option<BoardTls>,
+    pub(crate) options: Options,
+    pub(crate) identity: Identity,
+    pub(crate) replica: Replica,
+    pub(crate) store: Store,
+    pub(crate) member_table: MemberTable,
+    pub(crate) leases: Leases,
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) log: Log,
+    pub(crate) trust: Option<BoardTls>,
     /// Dropped last, because it holds the lock.
-    pub(in crate::member) dir: DataDir,
+    pub(crate) dir: DataDir,
 }

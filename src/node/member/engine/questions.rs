@@ -28,17 +28,17 @@ const AGAIN_AFTER: Duration = Duration::from_millis(1000);
 
 /// Incoming requests that are waiting to be handled, and outgoing requests that are waiting for a response.
 #[derive(Default)]
-pub(in crate::member) struct Questions {
-    pub(in crate::member) coming: VecDeque<(NodeId, u64, Question)>,
-    pub(in crate::member) at_work: usize,
-    pub(in crate::member) arrived: Rc<Signal>,
+pub(crate) struct Questions {
+    pub(crate) coming: VecDeque<(NodeId, u64, Question)>,
+    pub(crate) at_work: usize,
+    pub(crate) arrived: Rc<Signal>,
     asked: HashMap<u64, Rc<Slot<Reply>>>,
     next: Option<u64>,
 }
 
 impl Questions {
     /// Consumes the event if it is a request, or a response not numbered `UNASKED`. Returns whether it was consumed.
-    pub(in crate::member) fn takes(&mut self, event: &mut PeerEvent) -> bool {
+    pub(crate) fn takes(&mut self, event: &mut PeerEvent) -> bool {
         match event {
             PeerEvent::Received(PeerMessage::Question { from, number, question, .. }) => {
                 if self.coming.len() + self.at_work < QUESTIONS_MAX {
@@ -81,7 +81,7 @@ impl Drop for Asked<'_> {
 
 impl Engine {
     /// Sends a request to another member. Returns `None` on a timeout, a leader change, or a `NotLeading` response.
-    pub(in crate::member) async fn ask_of(&self, to: NodeId, question: Question) -> Option<Reply> {
+    pub(crate) async fn ask_of(&self, to: NodeId, question: Question) -> Option<Reply> {
         let slot = Slot::new();
         let number = self.questions.borrow_mut().expect_reply(slot.clone());
         let _asked = Asked { questions: &self.questions, number };

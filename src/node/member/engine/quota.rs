@@ -7,7 +7,7 @@ const WARN_PERCENT: u64 = 80;
 /// commands.
 const LIMITED_PERCENT: u64 = 90;
 
-pub(in crate::member) struct Quota {
+pub(crate) struct Quota {
     quota_bytes: u64,
     used_bytes: u64,
     pending_bytes: u64,
@@ -22,30 +22,30 @@ impl Quota {
     }
 
     /// Records a flush. Both values must change together, or the flushed bytes would be counted twice.
-    pub(in crate::member) fn flushed(&mut self, used_bytes: u64, pending_bytes: u64) {
+    pub(crate) fn flushed(&mut self, used_bytes: u64, pending_bytes: u64) {
         (self.used_bytes, self.pending_bytes) = (used_bytes, pending_bytes);
         self.warn();
     }
 
-    pub(in crate::member) fn applied(&mut self, pending_bytes: u64) {
+    pub(crate) fn applied(&mut self, pending_bytes: u64) {
         self.pending_bytes = pending_bytes;
     }
 
-    pub(in crate::member) fn pending_bytes(&self) -> u64 {
+    pub(crate) fn pending_bytes(&self) -> u64 {
         self.pending_bytes
     }
 
-    pub(in crate::member) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.has_room
     }
 
     /// Returns true if the value changed.
-    pub(in crate::member) fn set_room(&mut self, has_room: bool) -> bool {
+    pub(crate) fn set_room(&mut self, has_room: bool) -> bool {
         std::mem::replace(&mut self.has_room, has_room) != has_room
     }
 
     /// Does the quota allow this many more bytes?
-    pub(in crate::member) fn allows(&self, more_bytes: u64) -> bool {
+    pub(crate) fn allows(&self, more_bytes: u64) -> bool {
         let wanted = [self.pending_bytes, more_bytes].into_iter().fold(self.used_bytes, u64::saturating_add);
         wanted <= self.quota_bytes
     }
@@ -56,7 +56,7 @@ impl Quota {
     }
 
     /// Returns whether restricted clients may still write. See `LIMITED_PERCENT`.
-    pub(in crate::member) fn has_room_for_limited(&self) -> bool {
+    pub(crate) fn has_room_for_limited(&self) -> bool {
         self.used_bytes.saturating_add(self.pending_bytes) < self.quota_bytes / 100 * LIMITED_PERCENT
     }
 

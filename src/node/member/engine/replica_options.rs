@@ -21,7 +21,7 @@ const RELAY_BUSY_ENTRIES: u64 = 20;
 /// The check also keeps the connection between leader and learner open. It would close after 30 s without a message.
 const RELAY_CHECK_EVERY: Duration = Duration::from_secs(15);
 
-pub(in crate::member) fn replica_options(options: &Options, id: NodeId) -> replica::Options {
+pub(crate) fn replica_options(options: &Options, id: NodeId) -> replica::Options {
     let election_ticks = options.ticks(options.election);
     replica::Options {
         raft: raft::Options {
@@ -51,4 +51,4 @@ pub(in crate::member) fn replica_options(options: &Options, id: NodeId) -> repli
 }
 
 /// The chunk size for transferring the store to another member. Each side holds one chunk in memory.
-pub(in crate::member) const TRANSFER_PIECE_BYTES: u64 = 256 << 10;
+pub(crate) const TRANSFER_PIECE_BYTES: u64 = 256 << 10;

@@ -30,7 +30,7 @@ pub(super) enum Freshness {
 }
 
 #[derive(Default)]
-pub(in crate::member) struct RevisionTimes {
+pub(crate) struct RevisionTimes {
     spans: VecDeque<(RangeInclusive<Revision>, Instant)>,
     /// The last tick, unless the member was behind then.
     last: Option<(Revision, Instant)>,
@@ -63,7 +63,7 @@ impl RevisionTimes {
         }
     }
 
-    pub(in crate::member) fn of(&self, revision: Revision) -> Option<Instant> {
+    pub(crate) fn of(&self, revision: Revision) -> Option<Instant> {
         self.spans.iter().rev().find(|(span, _)| span.contains(&revision)).map(|(_, at)| *at)
     }
 }

@@ -51,18 +51,23 @@ pub(super) struct Advice {
     begun: Instant,
     links: [Longest; 2],
     syncs: [Longest; 2],
+    /// When the round trips were last read, which is as often as peers are pinged.
+    pub(super) sampled_at: Instant,
+    /// When advice was last logged.
+    pub(super) logged_at: Option<Instant>,
 }
 
 impl Advice {
     pub(super) fn new(now: Instant) -> Advice {
-        Advice { begun: now, links: Default::default(), syncs: Default::default() }
+        let (links, syncs) = Default::default();
+        Advice { begun: now, links, syncs, sampled_at: now, logged_at: None }
     }
 
     pub(super) fn round_trip(&mut self, took: Duration) {
         self.links[0].add(took);
     }
 
-    pub(in crate::member) fn sync(&mut self, took: Duration) {
+    pub(crate) fn sync(&mut self, took: Duration) {
         self.syncs[0].add(took);
     }
 

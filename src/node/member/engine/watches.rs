@@ -44,7 +44,7 @@ pub struct SharedEvent(Rc<WatchEvent>);
 
 impl SharedEvent {
     /// Returns whether a watcher has already reserved memory for this event.
-    pub(in crate::member) fn has_share(&self) -> bool {
+    pub(crate) fn has_share(&self) -> bool {
         self.share.get().is_some()
     }
 
@@ -54,7 +54,7 @@ impl SharedEvent {
     }
 
     /// Attaches a memory reservation to the event. It is released once the event has been sent to its last watcher.
-    pub(in crate::member) fn keep(&self, share: &Rc<Share>) {
+    pub(crate) fn keep(&self, share: &Rc<Share>) {
         let _ = self.share.set(share.clone());
     }
 }
@@ -92,31 +92,31 @@ pub type WatchMessage = Message<SharedEvent>;
 pub type WatchNews = HubNews<SharedEvent>;
 
 /// The watch hub and the wakers of its waiting tasks.
-pub(in crate::member) struct Watches {
-    pub(in crate::member) hub: Hub<SharedEvent>,
+pub(crate) struct Watches {
+    pub(crate) hub: Hub<SharedEvent>,
     /// Indexed by stream.
     wakers: Vec<Option<Waker>>,
 }
 
 impl Watches {
-    pub(in crate::member) fn new(revision: Revision, compacted: Revision) -> Watches {
+    pub(crate) fn new(revision: Revision, compacted: Revision) -> Watches {
         Watches { hub: Hub::new(Options::default(), revision, compacted), wakers: Vec::new() }
     }
 
-    pub(in crate::member) fn applied(&mut self, news: News, revision: Revision, compacted: Revision) {
+    pub(crate) fn applied(&mut self, news: News, revision: Revision, compacted: Revision) {
         self.hub.publish(shared(news.events), news.told, revision);
         if compacted > self.hub.compacted() {
             self.hub.compact(compacted);
         }
     }
 
-    pub(in crate::member) fn scanned(&mut self, scanned: Scanned) {
+    pub(crate) fn scanned(&mut self, scanned: Scanned) {
         let slice = scanned.map(|(events, next)| Slice { events: shared(events), next });
         self.hub.scanned(slice);
     }
 
     /// Called at the end of a turn: wakes the streams that have a message, and returns the next scan for the store.
-    pub(in crate::member) fn turn(&mut self, now: Duration) -> Option<Scan> {
+    pub(crate) fn turn(&mut self, now: Duration) -> Option<Scan> {
         self.hub.advance(now);
         for stream in self.hub.woken() {
             let waker = self.wakers.get_mut(stream.0 as usize).and_then(Option::take);
@@ -126,11 +126,11 @@ impl Watches {
     }
 
     /// Wakes all tasks, so that they can check whether they should stop waiting.
-    pub(in crate::member) fn wake_all(&mut self) {
+    pub(crate) fn wake_all(&mut self) {
         self.wakers.iter_mut().filter_map(Option::take).for_each(Waker::wake);
     }
 
-    pub(in crate::member) fn poll(&mut self, stream: StreamId, context: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll(&mut self, stream: StreamId, context: &mut Context<'_>) -> Poll<()> {
         if self.hub.is_ready(stream) {
             return Poll::Ready(());
         }
@@ -146,7 +146,7 @@ impl Watches {
     }
 
     /// Records that the stream's task is no longer waiting for a message.
-    pub(in crate::member) fn rest(&mut self, stream: StreamId) {
+    pub(crate) fn rest(&mut self, stream: StreamId) {
         self.hub.rest(stream);
         if let Some(waker) = self.wakers.get_mut(stream.0 as usize) {
             *waker = None;

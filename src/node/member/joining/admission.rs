@@ -287,7 +287,7 @@ fn check(request: &JoinRequest) -> Result<(), String> {
 
 impl Engine {
     /// Starts accepting join requests.
-    pub(in crate::member) fn receive(self: &Rc<Engine>) {
+    pub(crate) fn receive(self: &Rc<Engine>) {
         // If the peer layer is not running, no requests can arrive, so the error is ignored.
         let _ = self.with_peers(|peers| {
             peers.set_reception(Rc::new(Admissions(Rc::downgrade(self))));

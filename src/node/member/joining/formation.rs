@@ -89,7 +89,7 @@ impl Member {
 
     /// Lets the operator found the cluster with fewer boards than planned. Boards that have already joined remain
     /// members.
-    pub(in crate::member) async fn form_with(&self, size: u32) -> Result<(), Error> {
+    pub(crate) async fn form_with(&self, size: u32) -> Result<(), Error> {
         let awaited = self.engine.look(|core| core.awaited_boards()).filter(|_| !self.begins_to_form());
         let Some((_, most)) = awaited else { return Err(Error::Founded) };
         if !(1..=most).contains(&size) {
@@ -100,7 +100,7 @@ impl Member {
 }
 
 /// Keeps the token alive while boards are missing; does nothing once the cluster is founded.
-pub(in crate::member) async fn wait_for_boards<T>(member: Member) -> T {
+pub(crate) async fn wait_for_boards<T>(member: Member) -> T {
     let ttl = Duration::from_secs(member.engine.options.founding_ttl_s.unsigned_abs());
     let (begun, mut reminder) = (Instant::now(), Reminder::after(SILENT_FOR));
     let mut kept_at = None::<Instant>;

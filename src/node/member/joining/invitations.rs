@@ -96,7 +96,7 @@ impl Member {
     }
 
     /// Grants a lease and returns it with the granted TTL. A `ttl_s` of 0 means no expiry, and no lease is granted.
-    pub(in crate::member) async fn lease_of(&self, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
+    pub(crate) async fn lease_of(&self, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
         if ttl_s == 0 {
             return Ok((LeaseId::NONE, 0));
         }
@@ -186,7 +186,7 @@ impl Member {
     }
 
     /// Returns the fingerprint of the CA that members (`BoardTls::pin`) or clients (`BoardTls::https_pin`) trust.
-    pub(in crate::member) fn fingerprint(
+    pub(crate) fn fingerprint(
         &self,
         of: fn(&BoardTls) -> Option<Bytes>,
     ) -> Result<String, InviteError> {
@@ -196,7 +196,7 @@ impl Member {
 
     /// Makes this board joinable if it is not yet. Only one task does this at a time, and it finishes even if the
     /// client disconnects.
-    pub(in crate::member) async fn open_to_others(&self) -> Result<(), InviteError> {
+    pub(crate) async fn open_to_others(&self) -> Result<(), InviteError> {
         let place = self.engine.opening.lock_arc().await;
         let address = self.own_urls()?;
         // After startup, wait until the cluster's feature level is known. The level does not rise while members run

@@ -67,7 +67,7 @@ struct Silence {
 
 /// Background task that publishes this board's URLs when they change, and searches for members while there is no
 /// leader.
-pub(in crate::member) async fn publish_addresses<T>(member: Member) -> T {
+pub(crate) async fn publish_addresses<T>(member: Member) -> T {
     let (mut silence, mut was) = (None::<Silence>, None);
     loop {
         Timer::after(LOOK_EVERY).await;
@@ -124,7 +124,7 @@ impl Member {
     }
 
     /// This board's address as another member sees it.
-    pub(in crate::member) fn own_address(&self) -> Option<IpAddr> {
+    pub(crate) fn own_address(&self) -> Option<IpAddr> {
         let me = self.id();
         let others = self.members_here().into_iter().filter(|info| info.id != me);
         let hosts = others.flat_map(|info| info.peer_urls).filter_map(|url| PeerUrl::parse(&url).ok());

@@ -62,27 +62,27 @@ pub enum Role {
 
 /// A token as it is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::member) struct Token {
+pub(crate) struct Token {
     /// 32 hexadecimal digits, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(in crate::member) secret: String,
+    pub(crate) secret: String,
     /// 64 hexadecimal digits, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) public: String,
-    pub(in crate::member) role: Role,
+    pub(crate) role: Role,
     /// The number of boards that it admits; 0: any number.
-    pub(in crate::member) uses: u32,
-    pub(in crate::member) used: u32,
+    pub(crate) uses: u32,
+    pub(crate) used: u32,
     /// The id of its cluster, set when it is stored.
     #[serde(default)]
-    pub(in crate::member) cluster: String,
+    pub(crate) cluster: String,
 }
 
 /// A stored token with its id, lease and revision.
-pub(in crate::member) struct Kept {
-    pub(in crate::member) id: String,
-    pub(in crate::member) token: Token,
-    pub(in crate::member) lease: LeaseId,
+pub(crate) struct Kept {
+    pub(crate) id: String,
+    pub(crate) token: Token,
+    pub(crate) lease: LeaseId,
     modified: Revision,
 }
 
@@ -121,7 +121,7 @@ impl Token {
         Token { secret: hex(secret), ..Token::default() }
     }
 
-    pub(in crate::member) fn known(&self) -> Option<Known> {
+    pub(crate) fn known(&self) -> Option<Known> {
         match from_hex(&self.public) {
             Some(public) => Some(Known::Public(public)),
             None => from_hex(&self.secret).map(Known::Secret),
@@ -155,13 +155,13 @@ impl Member {
         self.change(vec![absent], vec![put(key, token.encode(), lease)]).await.map(drop)
     }
 
-    pub(in crate::member) async fn token(&self, id: &str) -> Result<Option<Kept>, Error> {
+    pub(crate) async fn token(&self, id: &str) -> Result<Option<Kept>, Error> {
         let found = self.read_tokens(KeyRange::single(token_key(id).as_bytes())).await?;
         Ok(found.into_iter().next())
     }
 
     /// All tokens, in the order of their ids.
-    pub(in crate::member) async fn tokens(&self) -> Result<Vec<Kept>, Error> {
+    pub(crate) async fn tokens(&self) -> Result<Vec<Kept>, Error> {
         self.read_tokens(KeyRange::prefix(TOKENS.as_bytes())).await
     }
 
@@ -293,7 +293,7 @@ impl Member {
 
 /// Background task that replaces stored secrets with public keys once no member needs them. It checks once each time
 /// this member becomes leader.
-pub(in crate::member) async fn seal_when_possible<T>(member: Member) -> T {
+pub(crate) async fn seal_when_possible<T>(member: Member) -> T {
     loop {
         let is_due = |core: &mut Core| core.is_leader() && core.member_table.cluster.level >= SEALED_LEVEL;
         member.engine.until_seen_at_a_tick(is_due).await;

@@ -37,7 +37,7 @@ impl Member {
     }
 
     /// Like `read_here`, for keys that are hidden from clients.
-    pub(in crate::member) async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
+    pub(crate) async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
         let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
         let reader = RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
         Ok(collect(reader, &range, |_| true).await?.0)

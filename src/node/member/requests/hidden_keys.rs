@@ -216,7 +216,7 @@ fn inner(outcome: Outcome) -> Outcome {
     }
 }
 
-pub(in crate::member) fn txn_of(outcome: Outcome) -> TxnOutcome {
+pub(crate) fn txn_of(outcome: Outcome) -> TxnOutcome {
     match outcome {
         Outcome::Txn(txn) => txn,
         outcome => unreachable!("a transaction led to {outcome:?}"),

@@ -5,7 +5,7 @@ use solder_core::{replica::DigestOf, store::HashAt};
 use crate::member::engine::handle::Member;
 
 /// A background task that computes the checksum of all keys after each compaction.
-pub(in crate::member) async fn answer_checks<T>(member: Member) -> T {
+pub(crate) async fn answer_checks<T>(member: Member) -> T {
     loop {
         let revision = member.engine.to_check.get().await;
         match member.hash_kv(revision).await {

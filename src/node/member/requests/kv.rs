@@ -42,7 +42,7 @@ pub struct Status {
 
 impl Engine {
     /// Runs a query on the store as it is now.
-    pub(in crate::member) async fn query<T: Send + 'static>(
+    pub(crate) async fn query<T: Send + 'static>(
         self: &Rc<Self>,
         work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
@@ -87,14 +87,14 @@ impl Engine {
 
     /// Fails if this member is stopping or its data is corrupt.
     fn serves(&self) -> Result<(), Error> {
-        match self.look(|core| core.is_corrupt) {
+        match self.look(|core| core.alarms.is_corrupt) {
             _ if self.is_stopping() => Err(Error::NoLeader),
             true => Err(Error::Corrupt),
             false => Ok(()),
         }
     }
 
-    pub(in crate::member) async fn propose(&self, command: &Command) -> Result<Applied, Error> {
+    pub(crate) async fn propose(&self, command: &Command) -> Result<Applied, Error> {
         self.propose_allowed(command, None).await
     }
 
@@ -139,8 +139,8 @@ impl Engine {
             if matches!(command, Command::Txn(_)) && core.has_alarm(AlarmKind::NoSpace) {
                 return Err(Error::NoSpace);
             }
-            if core.quota.allows(bytes) {
-                return if core.quota.has_room() { Ok(()) } else { Err(Error::NoSpace) };
+            if core.storage.quota.allows(bytes) {
+                return if core.storage.quota.has_room() { Ok(()) } else { Err(Error::NoSpace) };
             }
             core.raise_quota_alarm();
             Err(Error::NoSpace)
@@ -180,7 +180,7 @@ impl Member {
         self.engine.look(|core| core.time_of(revision)).map(|at| at.elapsed())
     }
 
-    pub(in crate::member) fn new(engine: Rc<Engine>) -> Member {
+    pub(crate) fn new(engine: Rc<Engine>) -> Member {
         Member { engine, allowed_at: Cell::new(None) }
     }
 
@@ -189,7 +189,7 @@ impl Member {
     pub(super) async fn propose_for_client(&self, command: &Command) -> Result<Applied, Error> {
         if is_of_data(command) {
             // Fail early, because a board with a full disk may never receive the entries that `founded` waits for.
-            if needs_room(command) && !self.engine.look(|core| core.quota.has_room()) {
+            if needs_room(command) && !self.engine.look(|core| core.storage.quota.has_room()) {
                 return Err(Error::NoSpace);
             }
             self.engine.founded().await?;
@@ -250,7 +250,7 @@ impl Member {
     }
 
     /// A linearizable read that includes keys that are hidden from clients.
-    pub(in crate::member) async fn range_of_all(&self, request: RangeRequest) -> Result<RangeReader, Error> {
+    pub(crate) async fn range_of_all(&self, request: RangeRequest) -> Result<RangeReader, Error> {
         RangeReader::begin(&self.engine, request, false, |at| Ok(RangeCursor::new(at))).await
     }
 
@@ -309,7 +309,7 @@ impl Member {
                 quota_bytes: figures.quota_bytes,
                 leader: node.leader(),
                 raft_index: node.commit().0,
-                applied_index: core.positions.applied.0,
+                applied_index: core.storage.positions.applied.0,
                 term: node.term(),
                 is_learner: core.is_learner(core.me()),
                 alarms: core.active_alarms(),
@@ -319,7 +319,7 @@ impl Member {
 
     /// Returns whether less than 90% of the quota is used. Restricted clients cannot write beyond that.
     pub fn has_room_for_limited(&self) -> bool {
-        self.engine.look(|core| core.quota.has_room_for_limited())
+        self.engine.look(|core| core.storage.quota.has_room_for_limited())
     }
 
     pub fn figures(&self) -> Figures {

@@ -60,7 +60,7 @@ fn is_worth_another(reply: &Result<Reply, Error>) -> bool {
 }
 
 /// A background task that handles requests from other members.
-pub(in crate::member) async fn answer_questions<T>(member: Member) -> T {
+pub(crate) async fn answer_questions<T>(member: Member) -> T {
     let executor = LocalExecutor::new();
     let arrived = member.engine.questions.borrow().arrived.clone();
     let taking = async {

@@ -51,7 +51,7 @@ impl Member {
         if self.is_hidden_lease(id).await? { Ok(None) } else { self.keep_alive(id).await }
     }
 
-    pub(in crate::member) async fn keep_alive(&self, id: LeaseId) -> Result<Option<i64>, Error> {
+    pub(crate) async fn keep_alive(&self, id: LeaseId) -> Result<Option<i64>, Error> {
         match self.ask_lessor(Question::KeepAlive(id)).await? {
             Reply::KeptAlive(ttl_s) => Ok(ttl_s),
             reply => Err(not_a_reply(&reply)),
@@ -62,7 +62,7 @@ impl Member {
         if self.is_hidden_lease(id).await? { Ok(None) } else { self.time_to_live(id, keys).await }
     }
 
-    pub(in crate::member) async fn time_to_live(
+    pub(crate) async fn time_to_live(
         &self,
         id: LeaseId,
         keys: bool,

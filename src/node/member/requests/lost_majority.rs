@@ -157,16 +157,16 @@ fn lack(core: &Core, reach: &[PeerReach]) -> Lack {
 
 impl Core {
     /// Logs why there is no leader.
-    pub(in crate::member) fn warn_without_leader(&self, reach: &[PeerReach]) {
+    pub(crate) fn warn_without_leader(&self, reach: &[PeerReach]) {
         log::warn!("{}", self.departure().unwrap_or_else(|| lack(self, reach).condition()));
     }
 
-    pub(in crate::member) fn voters(&self) -> Vec<NodeId> {
+    pub(crate) fn voters(&self) -> Vec<NodeId> {
         self.membership().voters.iter().copied().collect()
     }
 
     /// Describes an unreachable peer: the address tried, the error and the duration.
-    pub(in crate::member) fn how_unreached(&self, reach: &PeerReach) -> String {
+    pub(crate) fn how_unreached(&self, reach: &PeerReach) -> String {
         let mine = self.member_table.peer_urls(self.me());
         // A board does not connect to itself.
         match self.member_table.peer_urls(reach.id).iter().find(|url| mine.contains(url)) {
@@ -178,7 +178,7 @@ impl Core {
     }
 
     /// A member's name for display. Includes the id if the name is missing or not unique.
-    pub(in crate::member) fn name_of(&self, id: NodeId) -> String {
+    pub(crate) fn name_of(&self, id: NodeId) -> String {
         let name = match self.member_table.name(id) {
             "" if id == self.me() => &self.options.name,
             name => name,

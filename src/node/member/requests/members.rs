@@ -67,7 +67,7 @@ impl Member {
 
     /// Does this member's data differ from the majority's, so that it refuses all requests?
     pub fn is_corrupt(&self) -> bool {
-        self.engine.look(|core| core.is_corrupt)
+        self.engine.look(|core| core.alarms.is_corrupt)
     }
 
     /// The feature level that all members support; 0: the cluster has none yet.
@@ -164,7 +164,7 @@ impl Member {
 
     /// The members according to the local table. Until this member has published its row, its own name and URLs come
     /// from its options.
-    pub(in crate::member) fn members_here(&self) -> Vec<MemberInfo> {
+    pub(crate) fn members_here(&self) -> Vec<MemberInfo> {
         let (mut infos, client_urls) = self
             .engine
             .look(|core| (core.member_table.infos(core.membership()), core.options.client_urls.clone()));
@@ -213,7 +213,7 @@ impl Member {
     }
 
     /// The cluster's setting, or this member's own if there is none.
-    pub(in crate::member) fn learners_max(&self) -> usize {
+    pub(crate) fn learners_max(&self) -> usize {
         match self.engine.look(|core| core.member_table.cluster.learners_max) {
             0 => self.engine.options.learners_max,
             settled => settled as usize,
@@ -221,7 +221,7 @@ impl Member {
     }
 
     /// The current Unix time, or 0 if some members cannot read rows that contain a time.
-    pub(in crate::member) fn since_s(&self) -> u64 {
+    pub(crate) fn since_s(&self) -> u64 {
         if self.cluster_level() >= autopilot::LEVEL { autopilot::now_s() } else { 0 }
     }
 
@@ -234,7 +234,7 @@ impl Member {
     }
 
     /// Waits until the founder's settings are applied. No other board may join before that.
-    pub(in crate::member) async fn settled(&self) -> Result<(), Error> {
+    pub(crate) async fn settled(&self) -> Result<(), Error> {
         let settled = self.engine.until(|core| core.founding().is_none());
         within(self.engine.request_timeout(), settled).await.ok_or(Error::NotReady)
     }
@@ -258,7 +258,7 @@ impl Member {
     }
 
     /// Generates a random member id. etcd derives the id from the clock, but a board's clock may say 1970.
-    pub(in crate::member) fn new_id(&self, peer_urls: &[String]) -> NodeId {
+    pub(crate) fn new_id(&self, peer_urls: &[String]) -> NodeId {
         let drawn = fastrand::u64(..).to_be_bytes();
         NodeId(id_of(peer_urls.iter().map(String::as_bytes).chain([&drawn[..]])))
     }
@@ -361,7 +361,7 @@ impl Member {
 
     /// Proposes a membership change, and retries while Raft is busy. Raft accepts one change at a time, and none until
     /// the leader has committed an entry in its term. Both conditions clear quickly.
-    pub(in crate::member) async fn change_members(
+    pub(crate) async fn change_members(
         &self,
         change: MembershipChange,
         info: Bytes,

@@ -23,6 +23,6 @@ impl Member {
     }
 }
 
-pub(in crate::member) fn names(core: &Core) -> impl Iterator<Item = (NodeId, &str)> {
+pub(crate) fn names(core: &Core) -> impl Iterator<Item = (NodeId, &str)> {
     core.membership().members().map(|id| (id, core.member_table.name(id)))
 }

@@ -10,7 +10,7 @@ use crate::member::engine::handle::Member;
 
 impl Member {
     /// Applies `success` if all comparisons hold, and returns whether they did.
-    pub(in crate::member) async fn change(
+    pub(crate) async fn change(
         &self,
         compare: Vec<Compare>,
         success: Vec<TxnOp>,
@@ -20,14 +20,14 @@ impl Member {
     }
 }
 
-pub(in crate::member) fn compare(key: &str, value: CompareValue) -> Compare {
+pub(crate) fn compare(key: &str, value: CompareValue) -> Compare {
     Compare { range: KeyRange::single(key.as_bytes()), result: CompareResult::Equal, value }
 }
 
-pub(in crate::member) fn delete(range: KeyRange) -> TxnOp {
+pub(crate) fn delete(range: KeyRange) -> TxnOp {
     TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false })
 }
 
-pub(in crate::member) fn put(key: String, value: Bytes, lease: LeaseId) -> TxnOp {
+pub(crate) fn put(key: String, value: Bytes, lease: LeaseId) -> TxnOp {
     TxnOp::Put(PutRequest { key: key.into_bytes().into(), value, lease, ..PutRequest::default() })
 }

@@ -79,7 +79,7 @@ struct Begun {
 }
 
 impl RangeReader {
-    pub(in crate::member) async fn begin(
+    pub(crate) async fn begin(
         engine: &Rc<Engine>,
         request: RangeRequest,
         serializable: bool,

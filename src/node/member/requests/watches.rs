@@ -76,7 +76,7 @@ impl WatchStream {
     /// Errors: `Corrupt`, as for all requests, if this member's data differs from the majority's.
     pub async fn ready(&mut self) -> Result<(), Error> {
         let waits = Waits(self);
-        poll_fn(|context| match waits.0.engine.look(|core| core.is_corrupt) {
+        poll_fn(|context| match waits.0.engine.look(|core| core.alarms.is_corrupt) {
             true => Poll::Ready(Err(Error::Corrupt)),
             false => waits.0.act(|watches| watches.poll(waits.0.stream, context)).map(Ok),
         })

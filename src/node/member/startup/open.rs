@@ -195,7 +195,7 @@ fn found(options: &Options, identity: &Identity, store: &mut Store) -> Result<()
     store.init_with(identity.cluster, membership, &rows)
 }
 
-pub(in crate::member) fn founding(options: &Options) -> (Membership, Vec<(NodeId, Bytes)>) {
+pub(crate) fn founding(options: &Options) -> (Membership, Vec<(NodeId, Bytes)>) {
     let founders = match &options.start {
         Start::Join { .. } => Vec::new(),
         Start::Alone => founders(&alone(options), &options.cluster_token),
@@ -211,7 +211,7 @@ fn alone(options: &Options) -> Members {
 }
 
 /// The identity that this board gets when it starts with an empty data directory.
-pub(in crate::member) fn founder(options: &Options) -> Identity {
+pub(crate) fn founder(options: &Options) -> Identity {
     let name = options.name.clone();
     let identity = match &options.start {
         Start::Join { cluster, member } => {

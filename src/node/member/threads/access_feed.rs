@@ -13,15 +13,15 @@ use solder_core::{
 };
 
 /// The key prefix of access tokens. The token's name follows it.
-pub(in crate::member) const ACCESSES: &str = "/_solder/access/";
+pub(crate) const ACCESSES: &str = "/_solder/access/";
 
 const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// An access token's row, before it is decoded.
-pub(in crate::member) struct StoredAccess {
-    pub(in crate::member) name: String,
-    pub(in crate::member) value: Bytes,
-    pub(in crate::member) lease: LeaseId,
+pub(crate) struct StoredAccess {
+    pub(crate) name: String,
+    pub(crate) value: Bytes,
+    pub(crate) lease: LeaseId,
 }
 
 /// Tracks the tokens' leases, because revoking a lease deletes its tokens.
@@ -54,7 +54,7 @@ impl AccessFeed {
     }
 }
 
-pub(in crate::member) fn read(store: &Store) -> Result<Vec<StoredAccess>, StoreError> {
+pub(crate) fn read(store: &Store) -> Result<Vec<StoredAccess>, StoreError> {
     let request = RangeRequest { range: KeyRange::prefix(ACCESSES.as_bytes()), ..RangeRequest::default() };
     let mut cursor = RangeCursor::new(RangeAt { request, at: KeyRev::end_of(store.revision()) });
     let mut accesses = Vec::new();

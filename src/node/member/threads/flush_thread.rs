@@ -39,14 +39,14 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 const SLOW_DOWN_MAX: Duration = Duration::from_millis(100);
 
 /// Work for the flush thread.
-pub(in crate::member) enum Flush {
+pub(crate) enum Flush {
     /// Flushes pending changes. The flag is set while the flush is urgent because requests are waiting for it.
     Pending(Box<FlushJob>, Arc<AtomicBool>),
     Defragment(DefragmentJob),
 }
 
 /// The body of the thread. It ends when its mailbox is closed.
-pub(in crate::member) fn run(backend: &dyn Backend, mailbox: &Mailbox<Flush>, store: &Mailbox<StoreJob>) {
+pub(crate) fn run(backend: &dyn Backend, mailbox: &Mailbox<Flush>, store: &Mailbox<StoreJob>) {
     system::lower_priority();
     let mut jobs = Vec::new();
     while mailbox.take(&mut jobs, None) {
@@ -140,7 +140,7 @@ impl FlushPlan {
     }
 
     /// Stops the flush thread. A running flush finishes without pauses, because shutdown waits for it.
-    pub(in crate::member) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.is_urgent.store(true, Ordering::Relaxed);
         self.mailbox.close();
     }
@@ -163,7 +163,7 @@ impl FlushPlan {
     }
 
     /// Starts a defragmentation. Returns false if another job is running or the store is catching up.
-    pub(in crate::member) fn start_defragment(&mut self, store: &mut Store) -> bool {
+    pub(crate) fn start_defragment(&mut self, store: &mut Store) -> bool {
         if self.is_out() {
             return false;
         }
@@ -220,7 +220,7 @@ impl FlushPlan {
 
     /// Handles the result of a flush. Returns true on success, or false if the disk was full and the flush will be
     /// retried.
-    pub(in crate::member) fn done(
+    pub(crate) fn done(
         &mut self,
         store: &mut Store,
         result: Result<FlushReport, StoreError>,

@@ -28,7 +28,7 @@ pub(super) struct Gather {
 
 impl Gather {
     /// Called after a batch is synced. `waiting` is the number of entries that arrived during the sync.
-    pub(in crate::member) fn synced(&mut self, entries: usize, waiting: usize, took: Duration) {
+    pub(crate) fn synced(&mut self, entries: usize, waiting: usize, took: Duration) {
         self.expected = entries + waiting;
         self.sync = self.sync - self.sync / WEIGHT + took / WEIGHT;
     }

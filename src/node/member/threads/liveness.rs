@@ -10,7 +10,7 @@ use std::{
 
 /// The time of one thread's most recent progress.
 #[derive(Clone)]
-pub(in crate::member) struct Beat(Arc<Inner>);
+pub(crate) struct Beat(Arc<Inner>);
 
 struct Inner {
     since: Instant,
@@ -18,11 +18,11 @@ struct Inner {
 }
 
 impl Beat {
-    pub(in crate::member) fn new() -> Beat {
+    pub(crate) fn new() -> Beat {
         Beat(Arc::new(Inner { since: Instant::now(), moved_at_ms: AtomicU64::new(0) }))
     }
 
-    pub(in crate::member) fn moved(&self) {
+    pub(crate) fn moved(&self) {
         self.0.moved_at_ms.store(self.now_ms(), Ordering::Relaxed);
     }
 
@@ -44,18 +44,18 @@ pub struct Pulse {
     pub store: Duration,
 }
 
-pub(in crate::member) struct Beats {
-    pub(in crate::member) engine: Beat,
-    pub(in crate::member) log: Beat,
-    pub(in crate::member) store: Beat,
+pub(crate) struct Beats {
+    pub(crate) engine: Beat,
+    pub(crate) log: Beat,
+    pub(crate) store: Beat,
 }
 
 impl Beats {
-    pub(in crate::member) fn new() -> Beats {
+    pub(crate) fn new() -> Beats {
         Beats { engine: Beat::new(), log: Beat::new(), store: Beat::new() }
     }
 
-    pub(in crate::member) fn pulse(&self) -> Pulse {
+    pub(crate) fn pulse(&self) -> Pulse {
         Pulse { engine: self.engine.age(), log: self.log.age(), store: self.store.age() }
     }
 }

@@ -9,7 +9,7 @@ const TELL_EVERY: Duration = Duration::from_secs(3);
 
 /// Tracks the partly applied command, if there is one.
 #[derive(Default)]
-pub(in crate::member) struct Parts(Option<UnderWay>);
+pub(crate) struct Parts(Option<UnderWay>);
 
 struct UnderWay {
     since: Instant,
@@ -18,7 +18,7 @@ struct UnderWay {
 
 impl Parts {
     /// When that command began.
-    pub(in crate::member) fn since(&self) -> Option<Instant> {
+    pub(crate) fn since(&self) -> Option<Instant> {
         self.0.as_ref().map(|under_way| under_way.since)
     }
 
@@ -37,7 +37,7 @@ impl Parts {
         }
     }
 
-    pub(in crate::member) fn done(&mut self, store: &Store, now: Instant) {
+    pub(crate) fn done(&mut self, store: &Store, now: Instant) {
         if let Some(UnderWay { since, told_at }) = self.0.take()
             && told_at > since
         {

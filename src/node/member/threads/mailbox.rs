@@ -9,7 +9,7 @@ use std::{
     time::Instant,
 };
 
-pub(in crate::member) struct Mailbox<T> {
+pub(crate) struct Mailbox<T> {
     state: Mutex<State<T>>,
     arrived: Condvar,
 }
@@ -27,14 +27,14 @@ impl<T> Mailbox<T> {
         Mailbox { state: Mutex::new(state), arrived: Condvar::new() }
     }
 
-    pub(in crate::member) fn send(&self, item: T) {
+    pub(crate) fn send(&self, item: T) {
         let mut state = self.lock();
         state.waiting.push(item);
         self.wake(state);
     }
 
     /// Sends all items with a single wakeup.
-    pub(in crate::member) fn send_all(&self, items: &mut Vec<T>) {
+    pub(crate) fn send_all(&self, items: &mut Vec<T>) {
         if items.is_empty() {
             return;
         }
@@ -44,19 +44,19 @@ impl<T> Mailbox<T> {
     }
 
     /// Queues a job without waking the thread. The job runs when the thread next wakes.
-    pub(in crate::member) fn leave(&self, item: T) {
+    pub(crate) fn leave(&self, item: T) {
         self.lock().waiting.push(item);
     }
 
     /// Closes the mailbox. The thread exits once it has finished the queued jobs.
-    pub(in crate::member) fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
         self.wake(state);
     }
 
     /// Waits for jobs, or until the deadline. Returns false if the mailbox is closed and empty.
-    pub(in crate::member) fn take(&self, into: &mut Vec<T>, deadline: Option<Instant>) -> bool {
+    pub(crate) fn take(&self, into: &mut Vec<T>, deadline: Option<Instant>) -> bool {
         let mut state = self.lock();
         while state.waiting.is_empty() && !state.closed {
             state.sleeps = true;

@@ -27,7 +27,7 @@ pub(super) struct Pins {
 }
 
 impl Pins {
-    pub(in crate::member) fn pin(
+    pub(crate) fn pin(
         &mut self,
         store: &mut Store,
         revision: Revision,
@@ -44,7 +44,7 @@ impl Pins {
     }
 
     /// Marks the pin as recently used. Returns false if it has expired.
-    pub(in crate::member) fn touch(&mut self, id: PinId, now: Instant) -> bool {
+    pub(crate) fn touch(&mut self, id: PinId, now: Instant) -> bool {
         self.used_at.get_mut(&id).map(|used_at| *used_at = now).is_some()
     }
 
@@ -60,13 +60,13 @@ impl Pins {
 }
 
 /// Keeps history pinned as long as it exists and is used.
-pub(in crate::member) struct Pin {
+pub(crate) struct Pin {
     id: PinId,
     mailbox: Arc<Mailbox<StoreJob>>,
 }
 
 impl Pin {
-    pub(in crate::member) fn id(&self) -> PinId {
+    pub(crate) fn id(&self) -> PinId {
         self.id
     }
 }

@@ -18,7 +18,7 @@ use solder_core::store::ReadError;
 use super::store_thread::StoreThread;
 
 /// Work for the store thread. The result goes into a `Reply`.
-pub(in crate::member) trait Query: Send {
+pub(crate) trait Query: Send {
     /// Runs the query, and returns a handle that wakes the waiting task. Returns `None` if no task is waiting any more,
     /// or if the store has failed.
     fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<Arc<dyn Answered>>;
@@ -28,7 +28,7 @@ pub(in crate::member) trait Query: Send {
 }
 
 /// A result that is ready for delivery.
-pub(in crate::member) trait Answered: Send + Sync {
+pub(crate) trait Answered: Send + Sync {
     /// Hands the result to its task. Called on the main thread, because tasks are woken there.
     fn deliver(&self);
 }
@@ -55,14 +55,14 @@ impl<T> Awaited<T> {
 /// Holds a result from the store thread. The task sees the result only after the engine has delivered it, even if the
 /// task is polled earlier. By then the engine has processed all earlier reports from the store thread, such as the size
 /// of a defragmented database.
-pub(in crate::member) struct Reply<T> {
+pub(crate) struct Reply<T> {
     awaited: Mutex<Awaited<Result<T, Error>>>,
     /// Used by the main thread only.
     is_delivered: AtomicBool,
 }
 
 impl<T> Reply<T> {
-    pub(in crate::member) fn new() -> Arc<Reply<T>> {
+    pub(crate) fn new() -> Arc<Reply<T>> {
         Arc::new(Reply { awaited: Mutex::new(Awaited::NONE), is_delivered: AtomicBool::new(false) })
     }
 
@@ -74,7 +74,7 @@ impl<T> Reply<T> {
         self.lock().value = Some(value);
     }
 
-    pub(in crate::member) async fn get(&self) -> Result<T, Error> {
+    pub(crate) async fn get(&self) -> Result<T, Error> {
         poll_fn(|context| {
             let mut awaited = self.lock();
             if self.is_delivered.load(Ordering::Relaxed) {
@@ -101,7 +101,7 @@ struct Asked<T, F> {
 }
 
 /// Creates a query for the store thread, and the `Reply` that will receive its result.
-pub(in crate::member) fn query<T, F>(work: F) -> (Box<dyn Query>, Arc<Reply<T>>)
+pub(crate) fn query<T, F>(work: F) -> (Box<dyn Query>, Arc<Reply<T>>)
 where
     T: Send + 'static,
     F: FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
@@ -143,16 +143,16 @@ where
 }
 
 /// Holds a result from the engine, which runs on the same thread as the waiting task.
-pub(in crate::member) struct Slot<T>(RefCell<Awaited<T>>);
+pub(crate) struct Slot<T>(RefCell<Awaited<T>>);
 
-pub(in crate::member) type ResultSlot<T> = Rc<Slot<Result<T, Error>>>;
+pub(crate) type ResultSlot<T> = Rc<Slot<Result<T, Error>>>;
 
 impl<T> Slot<T> {
-    pub(in crate::member) fn new() -> Rc<Slot<T>> {
+    pub(crate) fn new() -> Rc<Slot<T>> {
         Rc::new(Slot(RefCell::new(Awaited::NONE)))
     }
 
-    pub(in crate::member) fn put(&self, value: T) {
+    pub(crate) fn put(&self, value: T) {
         let waker = {
             let mut awaited = self.0.borrow_mut();
             awaited.value = Some(value);
@@ -161,7 +161,7 @@ impl<T> Slot<T> {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    pub(in crate::member) async fn get(&self) -> T {
+    pub(crate) async fn get(&self) -> T {
         poll_fn(|context| self.0.borrow_mut().poll(context)).await
     }
 }

@@ -24,7 +24,7 @@ use super::{
     watch_feed::{News, Scanned},
 };
 
-pub(in crate::member) enum Report {
+pub(crate) enum Report {
     /// The WAL has synced all entries up to this ticket. `took` is `None` if that needed no sync.
     Persisted {
         ticket: Ticket,
@@ -56,37 +56,37 @@ pub(in crate::member) enum Report {
     Failed(String),
 }
 
-pub(in crate::member) struct AppliedReport {
-    pub(in crate::member) index: Index,
-    pub(in crate::member) outcomes: Vec<(ProposalId, Outcome)>,
+pub(crate) struct AppliedReport {
+    pub(crate) index: Index,
+    pub(crate) outcomes: Vec<(ProposalId, Outcome)>,
     /// Keeps the history that the outcomes refer to readable, if there is any.
-    pub(in crate::member) pin: Option<Pin>,
-    pub(in crate::member) revision: Revision,
-    pub(in crate::member) compacted: Revision,
-    pub(in crate::member) pending_bytes: u64,
+    pub(crate) pin: Option<Pin>,
+    pub(crate) revision: Revision,
+    pub(crate) compacted: Revision,
+    pub(crate) pending_bytes: u64,
     /// When the first of these entries was handed to the store.
-    pub(in crate::member) handed_at: Instant,
+    pub(crate) handed_at: Instant,
     /// How long applying took, and for how many entries.
-    pub(in crate::member) took: Duration,
-    pub(in crate::member) entries: u64,
+    pub(crate) took: Duration,
+    pub(crate) entries: u64,
     /// Changes of leases by these entries.
-    pub(in crate::member) leases: Vec<Change>,
+    pub(crate) leases: Vec<Change>,
     /// All leases, if the whole store was replaced.
-    pub(in crate::member) leases_anew: Option<Vec<(LeaseId, Lease)>>,
+    pub(crate) leases_anew: Option<Vec<(LeaseId, Lease)>>,
     /// For each compaction: its entry, the checksum of all that was applied up to it, and its revision.
-    pub(in crate::member) compactions: Vec<(EntryId, u32, Revision)>,
+    pub(crate) compactions: Vec<(EntryId, u32, Revision)>,
     /// The changes that watchers are interested in.
-    pub(in crate::member) news: News,
+    pub(crate) news: News,
     /// All alarms, if they may have changed.
-    pub(in crate::member) alarms: Option<Vec<(NodeId, AlarmKind)>>,
+    pub(crate) alarms: Option<Vec<(NodeId, AlarmKind)>>,
     /// All rows of members, if they may have changed.
-    pub(in crate::member) members: Option<Vec<(NodeId, Bytes)>>,
+    pub(crate) members: Option<Vec<(NodeId, Bytes)>>,
     /// All access tokens, if they may have changed.
-    pub(in crate::member) accesses: Option<Vec<StoredAccess>>,
+    pub(crate) accesses: Option<Vec<StoredAccess>>,
 }
 
 #[derive(Default)]
-pub(in crate::member) struct Inbox {
+pub(crate) struct Inbox {
     state: Mutex<State>,
 }
 
@@ -97,7 +97,7 @@ struct State {
 }
 
 impl Inbox {
-    pub(in crate::member) fn send(&self, report: Report) {
+    pub(crate) fn send(&self, report: Report) {
         let mut state = self.lock();
         state.reports.push(report);
         if state.reports.len() == 1
@@ -109,7 +109,7 @@ impl Inbox {
     }
 
     /// Takes all reports, in the order in which each thread has sent them. `waker` is woken when there are more.
-    pub(in crate::member) fn take(&self, into: &mut Vec<Report>, waker: &Waker) {
+    pub(crate) fn take(&self, into: &mut Vec<Report>, waker: &Waker) {
         debug_assert!(into.is_empty(), "reports that nobody has handled");
         let mut state = self.lock();
         mem::swap(&mut state.reports, into);

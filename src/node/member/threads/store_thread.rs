@@ -47,7 +47,7 @@ const PAGES_PER_PIECE: u64 = 4;
 /// Query results are reported in batches, but a result waits no longer than this for later ones.
 const REPORT_AFTER: Duration = Duration::from_micros(300);
 
-pub(in crate::member) enum StoreJob {
+pub(crate) enum StoreJob {
     /// Applies entries. The WAL has synced all entries up to `durable`.
     Apply {
         entries: Vec<Entry>,
@@ -69,20 +69,20 @@ pub(in crate::member) enum StoreJob {
     Beat,
 }
 
-pub(in crate::member) struct Options {
-    pub(in crate::member) origin: NodeId,
+pub(crate) struct Options {
+    pub(crate) origin: NodeId,
     /// The first index after the entries that the WAL held at startup. Replayed entries are applied even if pending
     /// changes are at their limit, because reads wait for them and would wait forever on a full disk. Their size was
     /// bounded when they were written. The exception is a command that is applied in parts: its changes are unbounded,
     /// so it still waits for flushes between parts.
-    pub(in crate::member) replay_until: Index,
-    pub(in crate::member) piece_bytes: u64,
-    pub(in crate::member) flush_interval: Duration,
-    pub(in crate::member) pending_bytes_max: u64,
+    pub(crate) replay_until: Index,
+    pub(crate) piece_bytes: u64,
+    pub(crate) flush_interval: Duration,
+    pub(crate) pending_bytes_max: u64,
 }
 
 /// The owner of the store.
-pub(in crate::member) struct StoreThread {
+pub(crate) struct StoreThread {
     store: Store,
     options: Options,
     mailbox: Arc<Mailbox<StoreJob>>,
@@ -157,7 +157,7 @@ impl StoreThread {
         }
     }
 
-    pub(in crate::member) fn run(mut self) {
+    pub(crate) fn run(mut self) {
         let mut jobs = Vec::new();
         self.look_at_room();
         while !self.failed {
@@ -172,21 +172,21 @@ impl StoreThread {
         self.flush.close();
     }
 
-    pub(in crate::member) fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Store {
         &self.store
     }
 
     /// Keeps the history at `revision` readable as long as the pin is used.
-    pub(in crate::member) fn pin(&mut self, revision: Revision) -> Pin {
+    pub(crate) fn pin(&mut self, revision: Revision) -> Pin {
         self.pins.pin(&mut self.store, revision, &self.mailbox)
     }
 
     /// Marks the pin as recently used. Fails if it has expired.
-    pub(in crate::member) fn touch(&mut self, pin: &Pin) -> Result<(), ReadError> {
+    pub(crate) fn touch(&mut self, pin: &Pin) -> Result<(), ReadError> {
         if self.pins.touch(pin.id(), Instant::now()) { Ok(()) } else { Err(Error::Timeout.into()) }
     }
 
-    pub(in crate::member) fn report(&self, report: Report) {
+    pub(crate) fn report(&self, report: Report) {
         self.inbox.send(report);
     }
 
@@ -579,7 +579,7 @@ fn is_compaction(entry: &Entry) -> bool {
 }
 
 /// Returns the outcome's revision if the outcome refers to records in history, which must then be pinned.
-pub(in crate::member) fn names_places(outcome: &Outcome) -> Option<Revision> {
+pub(crate) fn names_places(outcome: &Outcome) -> Option<Revision> {
     match outcome {
         Outcome::Put(put) => put.prev.map(|_| put.revision),
         Outcome::Delete(delete) => delete.prev.as_ref().map(|_| delete.revision),

@@ -32,7 +32,7 @@ const MARGIN_BYTES: u64 = 16 << 10;
 /// The retry delay when the disk is full.
 const LOOK_AGAIN: Duration = Duration::from_millis(300);
 
-pub(in crate::member) enum LogJob {
+pub(crate) enum LogJob {
     Append(Append),
     /// The cluster's members, from the next append on.
     Members(Membership),
@@ -45,9 +45,9 @@ pub(in crate::member) enum LogJob {
 }
 
 /// The body of the WAL thread, boxed so that it does not depend on the `Disk` type.
-pub(in crate::member) type Log = Box<dyn FnOnce(Arc<Mailbox<LogJob>>, Arc<Inbox>, Beat) + Send>;
+pub(crate) type Log = Box<dyn FnOnce(Arc<Mailbox<LogJob>>, Arc<Inbox>, Beat) + Send>;
 
-pub(in crate::member) fn log_of<D: Disk + Send + 'static>(wal: Wal<D>, members: Membership) -> Log {
+pub(crate) fn log_of<D: Disk + Send + 'static>(wal: Wal<D>, members: Membership) -> Log {
     Box::new(|mailbox, inbox, beat| {
         let mut thread = LogThread {
             wal,

@@ -28,16 +28,16 @@ const NEWS_LIMITS: SliceLimits = SliceLimits { rows: 4096, bytes: 1 << 20 };
 const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// One change, and the previous value if a watcher wants it and there was one.
-pub(in crate::member) struct Found {
-    pub(in crate::member) record: RevRecord,
-    pub(in crate::member) prev: Option<RevRecord>,
+pub(crate) struct Found {
+    pub(crate) record: RevRecord,
+    pub(crate) prev: Option<RevRecord>,
 }
 
 /// The watched events since the previous report.
-pub(in crate::member) struct News {
-    pub(in crate::member) events: Vec<Found>,
+pub(crate) struct News {
+    pub(crate) events: Vec<Found>,
     /// `events` is complete up to this revision. Any later events must be read from history.
-    pub(in crate::member) told: Revision,
+    pub(crate) told: Revision,
 }
 
 /// Tracks what is being watched, and the revision up to which events have been collected.
@@ -47,7 +47,7 @@ pub(super) struct WatchFeed {
     events: Vec<Found>,
     bytes: u64,
     cut: Option<Revision>,
-    pub(in crate::member) kept: Option<Kept>,
+    pub(crate) kept: Option<Kept>,
 }
 
 impl WatchFeed {
@@ -57,7 +57,7 @@ impl WatchFeed {
     }
 
     /// Collects the events of what was applied. Also called before a compaction, which would remove them.
-    pub(in crate::member) fn look(&mut self, store: &Store) -> Result<(), StoreError> {
+    pub(crate) fn look(&mut self, store: &Store) -> Result<(), StoreError> {
         let told = mem::replace(&mut self.told, store.revision());
         // Once the limit is hit, collect nothing more until the next report. The hub reads the rest from history.
         if told == self.told || self.cut.is_some() {
@@ -81,7 +81,7 @@ impl WatchFeed {
     }
 
     /// The events since the last call.
-    pub(in crate::member) fn take(&mut self) -> News {
+    pub(crate) fn take(&mut self) -> News {
         self.bytes = 0;
         let told = self.cut.take().unwrap_or(self.told);
         News { events: mem::take(&mut self.events), told }
@@ -89,7 +89,7 @@ impl WatchFeed {
 }
 
 impl Found {
-    pub(in crate::member) fn weight_bytes(&self) -> u64 {
+    pub(crate) fn weight_bytes(&self) -> u64 {
         self.record.weight_bytes() + self.prev.as_ref().map_or(0, RevRecord::weight_bytes)
     }
 }
@@ -153,7 +153,7 @@ impl Reading<'_> {
 
 /// Reads one slice of the remaining events for a watcher that has received only part of a revision.
 #[cfg(feature = "grpc")]
-pub(in crate::member) fn read_owed(
+pub(crate) fn read_owed(
     store: &Store,
     interest: &Interest,
     from: KeyRev,
@@ -162,10 +162,10 @@ pub(in crate::member) fn read_owed(
 }
 
 /// A history scan requested by the hub. The result goes into the inbox, in order with the reports of applied entries.
-pub(in crate::member) struct ScanQuery(pub(in crate::member) Scan);
+pub(crate) struct ScanQuery(pub(crate) Scan);
 
 /// The result of a scan: the events and the position at which to continue, or the compacted revision as an error.
-pub(in crate::member) type Scanned = Result<(Vec<Found>, KeyRev), Revision>;
+pub(crate) type Scanned = Result<(Vec<Found>, KeyRev), Revision>;
 
 impl Query for ScanQuery {
     fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<std::sync::Arc<dyn Answered>> {

@@ -9,7 +9,7 @@ use solder_base::types::Revision;
 use super::{pins::Pin, store_thread::StoreThread};
 
 /// The history that is kept for watchers.
-pub(in crate::member) struct Kept {
+pub(crate) struct Kept {
     /// Readable from this revision on.
     from: Revision,
     pin: Pin,

@@ -29,7 +29,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(500);
 const SILENT_FOR: Duration = Duration::from_secs(10);
 
 /// Background task that fetches the key when this member needs it. It also finishes interrupted key renewals.
-pub(in crate::member) async fn fetch_when_needed<T>(member: Member) -> T {
+pub(crate) async fn fetch_when_needed<T>(member: Member) -> T {
     let mut lacking: Option<(Instant, Reminder<String>)> = None;
     loop {
         member.tell_who_gives();
@@ -44,7 +44,7 @@ pub(in crate::member) async fn fetch_when_needed<T>(member: Member) -> T {
 }
 
 /// Background task on the leader that tells learners to fetch the key before they are promoted.
-pub(in crate::member) async fn give_to_learners<T>(member: Member) -> T {
+pub(crate) async fn give_to_learners<T>(member: Member) -> T {
     loop {
         let id = member.engine.find_at_a_tick(|core| core.keyless().first().copied()).await;
         let reply = member.engine.ask_of(id, Question::CaKey).await;
@@ -74,7 +74,7 @@ impl Member {
         self.engine.trust.borrow().as_ref().is_some_and(lacks)
     }
 
-    pub(in crate::member) fn lacks_ca_key(&self) -> bool {
+    pub(crate) fn lacks_ca_key(&self) -> bool {
         self.could_have_ca_key() && self.engine.look(|core| core.is_voter(self.id()))
     }
 
@@ -89,7 +89,7 @@ impl Member {
     }
 
     /// Handles the leader's notice that this board is about to be promoted. Returns whether the board now has the key.
-    pub(in crate::member) async fn takes_ca_key(&self, leader: NodeId) -> bool {
+    pub(crate) async fn takes_ca_key(&self, leader: NodeId) -> bool {
         if self.could_have_ca_key()
             && let Err(trouble) = self.fetch_ca_key(Some(leader)).await
         {
@@ -99,7 +99,7 @@ impl Member {
     }
 
     /// Fetches the key from the member `from`, or from any voter if it is `None`.
-    pub(in crate::member) async fn fetch_ca_key(&self, from: Option<NodeId>) -> Result<(), String> {
+    pub(crate) async fn fetch_ca_key(&self, from: Option<NodeId>) -> Result<(), String> {
         let (key, for_https) = self.engine.with_peers(|peers| Ok(peers.ask_ca_key(from)))?.await?;
         let keep = move |tls: &mut BoardTls| {
             tls.keep_ca_key(&key)?;

@@ -91,7 +91,7 @@ impl Member {
     }
 
     /// Background task that performs this member's steps in replacing the CA.
-    pub(in crate::member) async fn tend_https_ca<T>(&self) -> T {
+    pub(crate) async fn tend_https_ca<T>(&self) -> T {
         loop {
             let step = self.engine.find_at_a_tick(|core| self.step(core)).await;
             if let Err(error) = self.take(step).await {

@@ -94,7 +94,7 @@ impl Member {
     }
 
     /// Background task that renews the key when another member requests it.
-    pub(in crate::member) async fn renew_when_asked<T>(&self) -> T {
+    pub(crate) async fn renew_when_asked<T>(&self) -> T {
         let me = self.id();
         loop {
             self.until_accesses(|core| core.accesses.renewal(me).is_some_and(|why| why.is_empty())).await;

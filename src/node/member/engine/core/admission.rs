@@ -65,6 +65,6 @@ impl Core {
     fn gives_way(&self, id: NodeId, old: &MemberRow, new: &MemberRow) -> bool {
         let node = self.replica.node();
         let is_same = !old.board.is_empty() && old.board == new.board;
-        is_same && old.has_served() && id != node.id() && (!node.hears(id) || self.gone.contains(&id))
+        is_same && old.has_served() && id != node.id() && (!node.hears(id) || self.peers.gone.contains(&id))
     }
 }

@@ -20,11 +20,11 @@ use crate::member::threads::reports::AppliedReport;
 impl Core {
     /// Proposes the next alarm change, if one is due. Further changes wait until that one is applied.
     pub(super) fn tend_alarms(&mut self) {
-        if self.own_alarm.is_asked {
+        if self.alarms.is_asked {
             return;
         }
         if let Some(change) = self.due_alarm() {
-            self.own_alarm.is_asked = true;
+            self.alarms.is_asked = true;
             self.propose_own(&Command::Alarm(change));
         }
     }
@@ -32,10 +32,10 @@ impl Core {
     fn due_alarm(&self) -> Option<AlarmRequest> {
         let node = self.replica.node();
         let change = |action, member, kind| AlarmRequest { action, member, kind };
-        if self.own_alarm.is_for_room && self.quota.has_room() && self.has_own_alarm() {
+        if self.alarms.is_for_room && self.storage.quota.has_room() && self.has_own_alarm() {
             return Some(change(AlarmAction::Deactivate, self.me(), AlarmKind::NoSpace));
         }
-        let is_raised = |id| self.alarms.contains(&(id, AlarmKind::NoSpace));
+        let is_raised = |id| self.alarms.active.contains(&(id, AlarmKind::NoSpace));
         if let Some(id) = node.overfilled().into_iter().find(|id| !is_raised(*id)) {
             return Some(change(AlarmAction::Activate, id, AlarmKind::NoSpace));
         }
@@ -44,13 +44,13 @@ impl Core {
         let is_over = |(id, kind): &&(NodeId, AlarmKind)| {
             has_gone(*id) || *kind == AlarmKind::NoSpace && node.spares(*id)
         };
-        let over = self.alarms.iter().find(is_over).filter(|_| self.is_leader());
+        let over = self.alarms.active.iter().find(is_over).filter(|_| self.is_leader());
         over.map(|(id, kind)| change(AlarmAction::Deactivate, *id, *kind))
     }
 
     /// Raises the NOSPACE alarm because the store has reached its quota, and logs the fix once.
-    pub(in crate::member) fn raise_quota_alarm(&mut self) {
-        if self.own_alarm.is_asked || self.has_own_alarm() {
+    pub(crate) fn raise_quota_alarm(&mut self) {
+        if self.alarms.is_asked || self.has_own_alarm() {
             return;
         }
         log::error!(
@@ -58,7 +58,7 @@ impl Core {
              `solder defrag`, then `solder alarm disarm`; or raise --quota-backend-bytes",
             self.figures.quota_bytes
         );
-        (self.own_alarm.is_asked, self.own_alarm.is_for_room) = (true, false);
+        (self.alarms.is_asked, self.alarms.is_for_room) = (true, false);
         self.raise_alarm(self.me(), AlarmKind::NoSpace);
     }
 
@@ -69,41 +69,41 @@ impl Core {
     /// Adopts an alarm that was raised before this member restarted. The cause (quota or full disk) is not stored. If
     /// the store is well below its quota, the cause was a full disk, and this member clears the alarm once it has free
     /// space.
-    pub(in crate::member) fn take_over_alarm(&mut self) {
-        self.own_alarm.is_for_room |= self.has_own_alarm() && !self.quota.is_nearly_used_up();
+    pub(crate) fn take_over_alarm(&mut self) {
+        self.alarms.is_for_room |= self.has_own_alarm() && !self.storage.quota.is_nearly_used_up();
     }
 
     pub(super) fn heed_alarms(&mut self, report: &mut AppliedReport) {
         if let Some(alarms) = report.alarms.take() {
-            let before = std::mem::replace(&mut self.alarms, alarms);
+            let before = std::mem::replace(&mut self.alarms.active, alarms);
             self.heed_corruption(&before);
             self.tell_of_alarms(&before);
             let is_of_before =
-                self.positions.applied < self.positions.replay_until || report.leases_anew.is_some();
+                self.storage.positions.applied < self.storage.positions.replay_until || report.leases_anew.is_some();
             if is_of_before {
                 self.take_over_alarm();
             }
-            self.own_alarm.is_asked = false;
+            self.alarms.is_asked = false;
             self.tend_alarms();
         }
     }
 
     fn tell_of_alarms(&self, before: &[(NodeId, AlarmKind)]) {
-        for alarm in self.alarms.iter().filter(|alarm| !before.contains(alarm)) {
+        for alarm in self.alarms.active.iter().filter(|alarm| !before.contains(alarm)) {
             log::warn!("{}", self.explain(*alarm));
         }
-        for (member, kind) in before.iter().filter(|alarm| !self.alarms.contains(alarm)) {
+        for (member, kind) in before.iter().filter(|alarm| !self.alarms.active.contains(alarm)) {
             log::info!("the alarm {} of {} is lifted", name(*kind), self.who(*member));
         }
     }
 
     /// The active alarms, including those that the leader cannot commit because full disks block all writes.
-    pub(in crate::member) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
+    pub(crate) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
         let node = self.replica.node();
         let blocking = node.overfilled().into_iter().filter(|_| node.is_blocked_by_full_disk());
         let blocking =
-            blocking.map(|id| (id, AlarmKind::NoSpace)).filter(|alarm| !self.alarms.contains(alarm));
-        self.alarms.iter().copied().chain(blocking).collect()
+            blocking.map(|id| (id, AlarmKind::NoSpace)).filter(|alarm| !self.alarms.active.contains(alarm));
+        self.alarms.active.iter().copied().chain(blocking).collect()
     }
 
     pub(super) fn explain(&self, (member, kind): (NodeId, AlarmKind)) -> Condition {
@@ -144,12 +144,12 @@ impl Core {
         }
     }
 
-    pub(in crate::member) fn has_alarm(&self, kind: AlarmKind) -> bool {
-        self.alarms.iter().any(|(_, raised)| *raised == kind)
+    pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
+        self.alarms.active.iter().any(|(_, raised)| *raised == kind)
     }
 
     fn has_own_alarm(&self) -> bool {
-        self.alarms.contains(&(self.me(), AlarmKind::NoSpace))
+        self.alarms.active.contains(&(self.me(), AlarmKind::NoSpace))
     }
 }
 

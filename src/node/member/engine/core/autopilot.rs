@@ -23,10 +23,10 @@ use super::{Append, Core, Waiter, is_due};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The default for the cluster setting `replace_after_s`.
-pub(in crate::member) const REPLACE_AFTER_S: u32 = 600;
+pub(crate) const REPLACE_AFTER_S: u32 = 600;
 
 /// The feature level that introduced autopilot.
-pub(in crate::member) const LEVEL: u32 = 2;
+pub(crate) const LEVEL: u32 = 2;
 
 /// If a learner cannot be given the CA key for this long, it is promoted anyway. Its vote matters more than the key.
 const KEY_PATIENCE: Duration = Duration::from_secs(60);
@@ -110,25 +110,25 @@ impl Core {
 
     /// Returns whether it is time to check which peers are connected. A leader that runs autopilot skips this check,
     /// because it can tell from the peers' responses.
-    pub(in crate::member) fn wants_links(&self) -> bool {
+    pub(crate) fn wants_links(&self) -> bool {
         !self.chooses_voters() && self.has_others() && self.autopilot.is_due(Instant::now())
     }
 
     /// Every member remembers how long the others have been connected, because it may be the next leader.
-    pub(in crate::member) fn note_links(&mut self, connected: &[NodeId]) {
+    pub(crate) fn note_links(&mut self, connected: &[NodeId]) {
         let now = Instant::now();
         let node = self.replica.node();
         let is_reached = |id| id == node.id() || node.leader() == Some(id) || connected.contains(&id);
         let members: Vec<_> = node.membership().members().map(|id| (id, is_reached(id))).collect();
         self.autopilot.looked_at = Some(now);
-        self.autopilot.autopilot.notice(now.saturating_duration_since(self.started_at), members);
+        self.autopilot.autopilot.notice(now.saturating_duration_since(self.peers.started_at), members);
     }
 
     fn look_at_members(&mut self, now: Instant) {
         self.autopilot.looked_at = Some(now);
         self.autopilot.is_founding |= self.member_table.cluster.forming > 0;
         let (me, sightings, settings) = (self.me(), self.sightings(now), self.autopilot_settings());
-        let since = now.saturating_duration_since(self.started_at);
+        let since = now.saturating_duration_since(self.peers.started_at);
         let Advice { step, whys, keyless, tried, distinct } =
             self.autopilot.autopilot.look(since, &settings, me, &sightings);
         self.autopilot.whys = whys;
@@ -155,20 +155,20 @@ impl Core {
         });
         autopilot.keyless = keyless;
         // Peers are told which members may receive the key.
-        self.peer_table_is_old = true;
+        self.peers.peer_table_is_old = true;
     }
 
     /// The members to which this leader must send the CA key.
-    pub(in crate::member) fn keyless(&self) -> &[NodeId] {
+    pub(crate) fn keyless(&self) -> &[NodeId] {
         if self.is_leader() { &self.autopilot.keyless } else { &[] }
     }
 
     /// Records whether the member now has the CA key. If it does not, it moves to the end of the queue.
-    pub(in crate::member) fn note_key(&mut self, id: NodeId, has_key: bool) {
+    pub(crate) fn note_key(&mut self, id: NodeId, has_key: bool) {
         if has_key {
             self.autopilot.has_key.insert(id);
             self.autopilot.keyless.retain(|keyless| *keyless != id);
-            self.peer_table_is_old = true;
+            self.peers.peer_table_is_old = true;
             // Autopilot may have been waiting for the key, so check again at the next tick.
             self.autopilot.looked_at = None;
         } else if let Some(place) = self.autopilot.keyless.iter().position(|keyless| *keyless == id) {
@@ -177,7 +177,7 @@ impl Core {
         }
     }
 
-    pub(in crate::member) fn set_gives_key(&mut self, gives_key: bool) {
+    pub(crate) fn set_gives_key(&mut self, gives_key: bool) {
         self.autopilot.gives_key = gives_key;
     }
 
@@ -297,14 +297,14 @@ impl Core {
     }
 
     /// Returns whether this member became the leader so recently that the others may not have responded yet.
-    pub(in crate::member) fn leads_newly(&self) -> bool {
+    pub(crate) fn leads_newly(&self) -> bool {
         let is_noticed = self.autopilot.term == self.leader_term();
         let is_recent = self.autopilot.term_since.is_some_and(|since| since.elapsed() < self.silence_max());
         self.is_leader() && (!is_noticed || is_recent)
     }
 
     /// The reason for each member's role, or `None` if this member is not the leader.
-    pub(in crate::member) fn whys(&self) -> Option<Vec<(NodeId, String)>> {
+    pub(crate) fn whys(&self) -> Option<Vec<(NodeId, String)>> {
         let (note, is_new) = (self.founding_note(), self.leads_newly());
         let why = |(id, why): &(NodeId, String)| {
             let why =
@@ -324,7 +324,7 @@ impl Core {
 
     /// The autopilot settings of a board that founds a cluster alone. Returns `None` once the cluster has stored its
     /// own.
-    pub(in crate::member) fn founding(&self) -> Option<AutopilotChange> {
+    pub(crate) fn founding(&self) -> Option<AutopilotChange> {
         self.options.autopilot.filter(|_| self.member_table.cluster.voters_max == 0 && self.is_alone())
     }
 
@@ -363,7 +363,7 @@ impl Core {
     }
 
     /// The number of missing founding boards, and their total number. Returns `None` once the cluster has formed.
-    pub(in crate::member) fn awaited_boards(&self) -> Option<(u32, u32)> {
+    pub(crate) fn awaited_boards(&self) -> Option<(u32, u32)> {
         let size = match self.founding() {
             Some(change) => change.forming.unwrap_or(0),
             None => self.member_table.cluster.forming,
@@ -371,16 +371,16 @@ impl Core {
         (size > 0).then(|| (size.saturating_sub(self.boards_count()), size))
     }
 
-    pub(in crate::member) fn knows_cluster(&self) -> bool {
+    pub(crate) fn knows_cluster(&self) -> bool {
         self.autopilot.has_heard || self.member_table.cluster.level > 0
     }
 
-    pub(in crate::member) fn heard_of_cluster(&mut self) {
+    pub(crate) fn heard_of_cluster(&mut self) {
         self.autopilot.has_heard = true;
     }
 }
 
 /// Seconds since 1970 by this board's clock. Only for display.
-pub(in crate::member) fn now_s() -> u64 {
+pub(crate) fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

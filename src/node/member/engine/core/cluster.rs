@@ -31,43 +31,43 @@ impl Core {
     /// Proposes the next update, if any. Further updates wait until that one is applied.
     pub(super) fn keep_cluster(&mut self, now: Instant) {
         let can_propose = self.leader().is_some() && !self.replica.node().is_catching_up();
-        if !can_propose || !is_due(self.published.asked_at, AGAIN_AFTER, now) {
+        if !can_propose || !is_due(self.peers.published.asked_at, AGAIN_AFTER, now) {
             return;
         }
         let command = self.own_news().or_else(|| self.cluster_news());
         #[cfg(feature = "testing")]
         let command = command.or_else(|| self.probe());
         if let Some(command) = command {
-            self.published.asked_at = Some(now);
+            self.peers.published.asked_at = Some(now);
             self.propose_own(&command);
         }
     }
 
     /// Have all members published that they serve clients by https?
-    pub(in crate::member) fn all_serve_https(&self) -> bool {
+    pub(crate) fn all_serve_https(&self) -> bool {
         let serves = |row: &MemberRow| row.client_urls.iter().any(|url| Url::https_host(url).is_some());
         self.membership().members().all(|id| self.member_table.row(id).is_some_and(serves))
     }
 
     /// Sets the client URLs at startup, without logging a change.
-    pub(in crate::member) fn begin_client_urls(&mut self, told: &[String]) {
+    pub(crate) fn begin_client_urls(&mut self, told: &[String]) {
         let known = self.own_row().map_or(&[][..], |row| &row.client_urls);
         self.options.client_urls = client_urls::at_start(told, known);
     }
 
     /// Changes the client URLs and schedules their publication.
-    pub(in crate::member) fn publish_client_urls(&mut self, urls: Vec<String>) {
+    pub(crate) fn publish_client_urls(&mut self, urls: Vec<String>) {
         if self.options.client_urls != urls {
             log::info!("client URLs of this board, as published to the cluster: {}", urls.join(", "));
             self.options.client_urls = urls;
-            self.published.asked_at = None;
+            self.peers.published.asked_at = None;
         }
     }
 
     /// Changes this member's name and schedules its publication.
-    pub(in crate::member) fn publish_name(&mut self, name: String) {
+    pub(crate) fn publish_name(&mut self, name: String) {
         self.options.name = name;
-        self.published.asked_at = None;
+        self.peers.published.asked_at = None;
     }
 
     fn own_news(&self) -> Option<Command> {
@@ -120,13 +120,13 @@ impl Core {
     /// all members support it.
     #[cfg(feature = "testing")]
     fn probe(&mut self) -> Option<Command> {
-        let is_due = self.is_leader() && !self.published.probed && self.is_known_to_all(&Command::Probe);
-        self.published.probed |= is_due;
+        let is_due = self.is_leader() && !self.peers.published.probed && self.is_known_to_all(&Command::Probe);
+        self.peers.published.probed |= is_due;
         is_due.then_some(Command::Probe)
     }
 
     /// Returns whether all members support this command. A cluster without a feature level is treated as level 1.
-    pub(in crate::member) fn is_known_to_all(&self, command: &Command) -> bool {
+    pub(crate) fn is_known_to_all(&self, command: &Command) -> bool {
         command.level() <= self.member_table.cluster.level.max(1)
     }
 
@@ -134,19 +134,19 @@ impl Core {
     ///
     /// Fails if the cluster uses a feature level that this version does not support. That happens if this member was
     /// downgraded after it published its level.
-    pub(in crate::member) fn member_table_changed(&mut self) -> Result<(), Failure> {
-        self.peer_table_is_old = true;
+    pub(crate) fn member_table_changed(&mut self) -> Result<(), Failure> {
+        self.peers.peer_table_is_old = true;
         self.accesses.wake();
         logging::name_members(self.member_table.names());
         check_level(self.member_table.cluster.level).map_err(|error| Failure::lasting(error.to_string()))?;
-        if self.member_table.cluster.level > self.published.level_logged {
-            self.published.level_logged = self.member_table.cluster.level;
+        if self.member_table.cluster.level > self.peers.published.level_logged {
+            self.peers.published.level_logged = self.member_table.cluster.level;
             log::info!(
                 "the cluster uses feature level {} from now on: every member's build supports it",
-                self.published.level_logged
+                self.peers.published.level_logged
             );
         }
-        self.published.asked_at = None;
+        self.peers.published.asked_at = None;
         if let Some(settled) = self.member_table.cluster.timeouts_ms() {
             self.take_timeouts(settled);
         }

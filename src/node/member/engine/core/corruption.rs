@@ -14,17 +14,17 @@ impl Core {
             return;
         }
         self.digested(of, hash);
-        self.keys_to_check = Some(revision);
+        self.alarms.keys_to_check = Some(revision);
     }
 
     /// Called when the alarms may have changed. An alarm about this member survives restarts until an operator clears
     /// it.
-    pub(in crate::member) fn heed_corruption(&mut self, alarms_before: &[(NodeId, AlarmKind)]) {
+    pub(crate) fn heed_corruption(&mut self, alarms_before: &[(NodeId, AlarmKind)]) {
         let own = (self.me(), AlarmKind::Corrupt);
-        match (alarms_before.contains(&own), self.alarms.contains(&own)) {
-            (true, false) => self.is_corrupt = false,
+        match (alarms_before.contains(&own), self.alarms.active.contains(&own)) {
+            (true, false) => self.alarms.is_corrupt = false,
             // A sole member has the only copy of the data, so it keeps serving.
-            (false, true) if self.has_others() && !self.is_corrupt => {
+            (false, true) if self.has_others() && !self.alarms.is_corrupt => {
                 log::error!(
                     "this member refuses all requests: its data differs from the other members' data, as the alarm CORRUPT says"
                 );
@@ -35,7 +35,7 @@ impl Core {
     }
 
     /// Compares this member's checksum with the voters' checksums. Only voters send theirs, because no others count.
-    pub(in crate::member) fn digested(&mut self, of: DigestOf, hash: u32) {
+    pub(crate) fn digested(&mut self, of: DigestOf, hash: u32) {
         let from = self.me();
         let votes = self.is_voter(from);
         let others = self.replica.node().membership().members().filter(|id| votes && *id != from);
@@ -44,9 +44,9 @@ impl Core {
     }
 
     pub(super) fn hear_digest(&mut self, of: DigestOf, from: NodeId, hash: u32) {
-        self.digests.hear(of, from, hash);
-        match self.digests.judge(of, self.me(), &self.membership().voters) {
-            Verdict::WeDiffer if !self.is_corrupt => self.we_differ(of),
+        self.alarms.digests.hear(of, from, hash);
+        match self.alarms.digests.judge(of, self.me(), &self.membership().voters) {
+            Verdict::WeDiffer if !self.alarms.is_corrupt => self.we_differ(of),
             Verdict::NobodyKnows if self.is_leader() => self.nobody_knows(of),
             _ => {}
         }
@@ -68,12 +68,12 @@ impl Core {
 
     /// Refuses all requests from now on. Watches end with an error, since they might report changes that never happened.
     fn fall_silent(&mut self) {
-        self.is_corrupt = true;
+        self.alarms.is_corrupt = true;
         self.watches.wake_all();
     }
 
     fn nobody_knows(&mut self, of: DigestOf) {
-        if self.alarms.contains(&(NodeId(0), AlarmKind::Corrupt)) {
+        if self.alarms.active.contains(&(NodeId(0), AlarmKind::Corrupt)) {
             return;
         }
         log::error!(

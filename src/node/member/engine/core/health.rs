@@ -10,7 +10,7 @@ use solder_base::types::{NodeId, notes::NO_LEADER, scaled};
 use solder_client::rpc::{Condition, conditions};
 use solder_core::autopilot::span;
 
-use super::{Core, is_due};
+use super::{Core, is_due, storage::Notices};
 
 /// A follower that applies none of the committed entries for this long is stalled. A healthy SD card pauses for a few seconds at most.
 const STALLED_AFTER: Duration = Duration::from_secs(15);
@@ -30,9 +30,9 @@ const FORMER_PEER_FOR: Duration = Duration::from_secs(15);
 const FORMER_PEERS_MAX: usize = 16;
 
 #[derive(Default)]
-pub(in crate::member) struct Health {
+pub(crate) struct Health {
     /// Conditions that other components have reported, by code.
-    pub(in crate::member) reported: BTreeMap<String, Condition>,
+    pub(crate) reported: BTreeMap<String, Condition>,
     /// The stall detector: the applied index or the number of records received, and since when the member has been
     /// waiting for that value to advance. `None` unless the member has a leader and is behind or receiving a store.
     waiting: Option<(u64, Instant)>,
@@ -43,6 +43,7 @@ pub(in crate::member) struct Health {
     pub(super) left: Option<NodeId>,
     /// Boards of the cluster that this one was recovered from: when each last connected, and whether it had a leader.
     former_peers: BTreeMap<IpAddr, (Instant, bool)>,
+    pub(super) notices: Notices,
 }
 
 impl Health {
@@ -82,18 +83,18 @@ impl Health {
 impl Core {
     /// Tells whether this member receives and applies the cluster's changes. Knowing a leader is not enough, because heartbeats also
     /// reach a member that gets no entries. Everything that must not act on stale data uses this definition.
-    pub(in crate::member) fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         let node = self.replica.node();
         let is_stale =
-            !self.quota.has_room() || self.health.is_stalled || node.is_catching_up() || node.is_old();
+            !self.storage.quota.has_room() || self.health.is_stalled || node.is_catching_up() || node.is_old();
         self.is_leader() || self.leader().is_some() && !is_stale
     }
 
     /// Called at each tick.
     pub(super) fn check_health(&mut self, now: Instant) {
-        let (applied, node, health) = (self.positions.applied, self.replica.node(), &mut self.health);
+        let (applied, node, health) = (self.storage.positions.applied, self.replica.node(), &mut self.health);
         let behind = (applied < node.heard_commit() && !node.is_catching_up()).then_some(applied.0);
-        let at = self.transfers.received().or(behind).filter(|_| node.leader().is_some());
+        let at = self.storage.transfers.received().or(behind).filter(|_| node.leader().is_some());
         health.waiting = at.map(|at| health.waiting.filter(|(last, _)| *last == at).unwrap_or((at, now)));
         health.is_stalled =
             health.waiting.is_some_and(|(_, since)| is_due(Some(since), scaled(STALLED_AFTER), now));
@@ -118,7 +119,7 @@ impl Core {
     }
 
     /// Reports that a member of this cluster was recovered into a new one.
-    pub(in crate::member) fn departure(&self) -> Option<Condition> {
+    pub(crate) fn departure(&self) -> Option<Condition> {
         let name = self.name_of(self.health.left.filter(|id| self.membership().contains(*id))?);
         let rejoin = if self.member_table.goes_by_keys() {
             format!(
@@ -145,31 +146,31 @@ impl Core {
         })
     }
 
-    pub(in crate::member) fn stall(&self) -> Option<Condition> {
-        let (_, since) = self.health.waiting.filter(|_| self.health.is_stalled && self.quota.has_room())?;
+    pub(crate) fn stall(&self) -> Option<Condition> {
+        let (_, since) = self.health.waiting.filter(|_| self.health.is_stalled && self.storage.quota.has_room())?;
         let details =
             format!("this board has not applied the cluster's changes for {}", span(since.elapsed()));
         Some(conditions::BOARD_STALLED.with(details, "check its disk and its log: `journalctl -u solder`"))
     }
 
-    pub(in crate::member) fn about(&self, id: NodeId, condition: Condition) -> Condition {
+    pub(crate) fn about(&self, id: NodeId, condition: Condition) -> Condition {
         condition.about_board(id, self.name_of(id))
     }
 
     /// All conditions that do not depend on the connections to the voters.
-    pub(in crate::member) fn conditions(&self) -> Vec<Condition> {
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
         let own =
             [self.own_lack(), self.stall(), self.health.slow_disk(), self.starting(), self.old_storage()];
         let own = own.into_iter().flatten().chain(self.health.reported.values().cloned());
         let mut all: Vec<Condition> =
             self.active_alarms().into_iter().map(|alarm| self.explain(alarm)).collect();
-        all.extend(self.spared.iter().map(|id| self.without(*id)));
+        all.extend(self.storage.spared.iter().map(|id| self.without(*id)));
         all.extend(own.map(|condition| self.about(self.me(), condition)));
         all.extend(self.departure().filter(|_| self.leader().is_some()));
         all.extend(self.health.former_peer().into_iter().chain(self.founding_advice()));
         all.extend(self.link_conditions().into_iter().chain(self.transfer_conditions()));
         if self.is_leader() && self.has_others() {
-            all.extend(self.advice.suggest(self.options.heartbeat, self.options.election));
+            all.extend(self.peers.advice.suggest(self.options.heartbeat, self.options.election));
         }
         all
     }

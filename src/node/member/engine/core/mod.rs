@@ -5,7 +5,7 @@
 
 mod admission;
 mod alarms;
-pub(in crate::member) mod autopilot;
+pub(crate) mod autopilot;
 mod cluster;
 mod corruption;
 mod health;
@@ -86,70 +86,72 @@ enum Waiter {
 }
 
 /// The state that changes from turn to turn.
-pub(in crate::member) struct Core {
-    pub(in crate::member) replica: Replica,
-    pub(in crate::member) figures: Figures,
-    pub(in crate::member) quota: Quota,
-    pub(in crate::member) alarms: Vec<(NodeId, AlarmKind)>,
-    pub(in crate::member) watches: Watches,
-    pub(in crate::member) leases: Leases,
-    own_alarm: OwnAlarm,
+pub(crate) struct Core {
+    pub(crate) replica: Replica,
+    identity: Identity,
+    /// The options, updated with the current name, client URLs and timeouts.
+    pub(crate) options: Options,
+    pub(crate) member_table: MemberTable,
+    pub(crate) accesses: Accesses,
+    pub(crate) watches: Watches,
+    pub(crate) leases: Leases,
+    requests: Requests,
+    pub(crate) storage: StorageState,
+    peers: PeerState,
+    autopilot: Pilot,
+    pub(crate) alarms: AlarmState,
+    pub(crate) health: health::Health,
+    pub(crate) figures: Figures,
+    pub(crate) inbox: Received,
+    pub(crate) outbox: Outbox,
+}
+
+/// The engine's view of the WAL and the store, which other threads own.
+pub(crate) struct StorageState {
+    pub(crate) positions: Positions,
+    pub(crate) quota: Quota,
+    /// The store can accept more pending changes.
+    store_room: bool,
+    /// When the WAL reported low disk space, while a flush may still free some.
+    log_lacks_since: Option<Instant>,
     /// On the leader: the members that are sent no entries because their disks are nearly full.
     spared: BTreeSet<NodeId>,
-    pub(in crate::member) positions: Positions,
     compactor: Option<Compactor>,
     revision_times: RevisionTimes,
-    requests: Requests,
-    store_room: bool,
-    log_lacks_since: Option<Instant>,
+    transfers: Transfers,
+    /// This board's storage had been rolled back and has now caught up, so the list of starts on disk must be reset.
+    pub(super) is_whole_again: bool,
+    /// When the WAL and store threads were last pinged.
+    last_beat: Instant,
+}
+
+/// What this member knows about the other members and its connections to them.
+struct PeerState {
+    /// The membership that was last sent to the WAL thread.
     members: Membership,
-    identity: Identity,
-    pub(in crate::member) member_table: MemberTable,
-    pub(in crate::member) accesses: Accesses,
+    known_leader: Option<NodeId>,
     /// Members whose process has exited and that have not reconnected since.
     gone: BTreeSet<NodeId>,
     /// The `peer` module's member table needs an update.
     peer_table_is_old: bool,
-    /// The options, updated with the current name, client URLs and timeouts.
-    pub(in crate::member) options: Options,
     published: Published,
-    /// Pins the history that the `AppliedReport` being processed refers to.
-    pin: Option<Rc<Pin>>,
-    timings: Timings,
-    known_leader: Option<NodeId>,
-    pub(in crate::member) inbox: Received,
-    pub(in crate::member) outbox: Outbox,
-    digests: Digests,
-    transfers: Transfers,
-    autopilot: Pilot,
     connection_test: ConnectionTest,
-    pub(in crate::member) health: health::Health,
     reach_reports: ReachReports,
     advice: Advice,
-    advised_at: Option<Instant>,
-    notices: storage::Notices,
-    /// This board's storage had been rolled back and has now caught up, so the list of starts on disk must be reset.
-    pub(super) is_whole_again: bool,
-    /// This member's data differs from the majority's, so it refuses all requests.
-    pub(in crate::member) is_corrupt: bool,
-    /// The revision at which the members' keys are to be compared, after a compaction.
-    pub(super) keys_to_check: Option<Revision>,
     /// Set if this member was removed: when it found out, and the error that it will exit with.
     leaving: Option<(Instant, Failure)>,
+    /// The origin of the times at which autopilot observes the members.
     started_at: Instant,
-    last_beat: Instant,
-    /// When the round trips were last read, which is as often as peers are pinged.
-    last_look: Instant,
 }
 
 /// This member's progress through the Raft log.
-pub(in crate::member) struct Positions {
+pub(crate) struct Positions {
     /// The end of the log at the start.
-    pub(in crate::member) replay_until: Index,
+    pub(crate) replay_until: Index,
     /// The last entry that was known to be committed before the start: reads wait until it is applied.
     pub(super) serves_from: Index,
-    pub(in crate::member) applied: Index,
-    pub(in crate::member) flushed: Index,
+    pub(crate) applied: Index,
+    pub(crate) flushed: Index,
     pub(super) durable_told: Index,
 }
 
@@ -160,18 +162,21 @@ struct Requests {
     last: u64,
     /// Proposals that are waiting until the store can accept more pending changes.
     held_back: VecDeque<Ask>,
+    /// Pins the history that the `AppliedReport` being processed refers to.
+    pin: Option<Rc<Pin>>,
+    timings: Timings,
 }
 
 /// Input that has arrived since the previous turn.
 #[derive(Default)]
-pub(in crate::member) struct Received {
-    pub(in crate::member) reports: Vec<Report>,
+pub(crate) struct Received {
+    pub(crate) reports: Vec<Report>,
     pub(super) peer_events: Vec<PeerEvent>,
 }
 
 /// Jobs and messages to dispatch at the end of the turn.
 #[derive(Default)]
-pub(in crate::member) struct Outbox {
+pub(crate) struct Outbox {
     pub(super) to_log: Vec<LogJob>,
     pub(super) to_store: Vec<StoreJob>,
     pub(super) to_peers: Vec<PeerMessage>,
@@ -188,18 +193,26 @@ struct Published {
     probed: bool,
 }
 
-/// The state of the alarms that this member raises and clears.
+/// The cluster's alarms, and the checks that make this member raise or clear one.
 #[derive(Default)]
-struct OwnAlarm {
+pub(crate) struct AlarmState {
+    active: Vec<(NodeId, AlarmKind)>,
     /// A change of an alarm has been proposed and is not applied yet.
     is_asked: bool,
     /// This member's alarm was caused by a full disk, not by its quota.
     is_for_room: bool,
+    digests: Digests,
+    /// This member's data differs from the majority's, so it refuses all requests.
+    pub(crate) is_corrupt: bool,
+    /// The revision at which the members' keys are to be compared, after a compaction.
+    pub(super) keys_to_check: Option<Revision>,
 }
 
 /// The durations of the phases of a request, for the slow request warning.
+#[derive(Default)]
 struct Timings {
-    applied: (Instant, Duration),
+    /// When the latest batch was handed to the store, and how long applying it took.
+    applied: Option<(Instant, Duration)>,
     last_sync: Duration,
     log: RateLimit,
 }
@@ -242,7 +255,6 @@ impl Core {
     ) -> Core {
         let usage = store.usage();
         let now = Instant::now();
-        let quota = Quota::new(options.quota_bytes, usage.used_bytes, store.pending_bytes());
         let figures = Figures {
             revision: store.revision(),
             compacted: store.compacted(),
@@ -252,60 +264,52 @@ impl Core {
             ..Figures::default()
         };
         let node = replica.node();
-        let was_voter = node.membership().voters.contains(&node.id());
-        Core {
-            members: replica.node().membership().clone(),
-            identity: identity.clone(),
-            member_table,
-            accesses: Accesses::default(),
-            gone: BTreeSet::new(),
-            peer_table_is_old: true,
-            options: options.clone(),
-            published: Published::default(),
-            figures,
-            quota,
-            alarms: store.alarms().collect(),
-            watches: Watches::new(store.revision(), store.compacted()),
-            leases,
-            own_alarm: OwnAlarm::default(),
-            spared: BTreeSet::new(),
+        let storage = StorageState {
             positions: Positions {
-                replay_until: replica.node().last().index.next(),
-                serves_from: replica.node().commit(),
+                replay_until: node.last().index.next(),
+                serves_from: node.commit(),
                 applied: store.applied().index,
                 flushed: store.flushed().index,
                 durable_told: Index(0),
             },
-            compactor: options.auto_compaction.and_then(Compactor::new),
-            revision_times: RevisionTimes::default(),
-            requests: Requests::default(),
+            quota: Quota::new(options.quota_bytes, usage.used_bytes, store.pending_bytes()),
             store_room: true,
             log_lacks_since: None,
-            pin: None,
-            timings: Timings {
-                applied: (now, Duration::ZERO),
-                last_sync: Duration::ZERO,
-                log: RateLimit::default(),
-            },
-            known_leader: None,
-            inbox: Received::default(),
-            outbox: Outbox::default(),
-            digests: Digests::default(),
+            spared: BTreeSet::new(),
+            compactor: options.auto_compaction.and_then(Compactor::new),
+            revision_times: RevisionTimes::default(),
             transfers: Transfers::default(),
-            autopilot: Pilot::new(was_voter),
+            is_whole_again: false,
+            last_beat: now,
+        };
+        let peers = PeerState {
+            members: node.membership().clone(),
+            known_leader: None,
+            gone: BTreeSet::new(),
+            peer_table_is_old: true,
+            published: Published::default(),
             connection_test: ConnectionTest::default(),
-            health: health::Health::default(),
             reach_reports: ReachReports::default(),
             advice: Advice::new(now),
-            advised_at: None,
-            notices: storage::Notices::default(),
-            is_whole_again: false,
-            is_corrupt: false,
-            keys_to_check: None,
             leaving: None,
             started_at: now,
-            last_beat: now,
-            last_look: now,
+        };
+        Core {
+            identity: identity.clone(),
+            options: options.clone(),
+            member_table,
+            accesses: Accesses::default(),
+            watches: Watches::new(store.revision(), store.compacted()),
+            leases,
+            requests: Requests::default(),
+            storage,
+            peers,
+            autopilot: Pilot::new(node.membership().voters.contains(&node.id())),
+            alarms: AlarmState { active: store.alarms().collect(), ..AlarmState::default() },
+            health: health::Health::default(),
+            figures,
+            inbox: Received::default(),
+            outbox: Outbox::default(),
             replica,
         }
     }
@@ -315,21 +319,21 @@ impl Core {
     }
 
     /// The id of this member.
-    pub(in crate::member) fn me(&self) -> NodeId {
+    pub(crate) fn me(&self) -> NodeId {
         self.identity.member
     }
 
-    pub(in crate::member) fn own_row(&self) -> Option<&MemberRow> {
+    pub(crate) fn own_row(&self) -> Option<&MemberRow> {
         self.member_table.row(self.me())
     }
 
     /// The membership according to the Raft log, including changes that are not committed yet.
-    pub(in crate::member) fn membership(&self) -> &Membership {
+    pub(crate) fn membership(&self) -> &Membership {
         self.replica.node().membership()
     }
 
     /// Is this the only member?
-    pub(in crate::member) fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         self.membership().members().eq([self.me()])
     }
 
@@ -337,23 +341,23 @@ impl Core {
         self.membership().members().any(|id| id != self.me())
     }
 
-    pub(in crate::member) fn is_voter(&self, id: NodeId) -> bool {
+    pub(crate) fn is_voter(&self, id: NodeId) -> bool {
         self.membership().voters.contains(&id)
     }
 
-    pub(in crate::member) fn is_learner(&self, id: NodeId) -> bool {
+    pub(crate) fn is_learner(&self, id: NodeId) -> bool {
         self.membership().learners.contains(&id)
     }
 
-    pub(in crate::member) fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         self.replica.node().leader()
     }
 
-    pub(in crate::member) fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.replica.node().role() == Role::Leader
     }
 
-    pub(in crate::member) fn turn(&mut self, ticked: bool, asked: Vec<Ask>) -> Result<(), Failure> {
+    pub(crate) fn turn(&mut self, ticked: bool, asked: Vec<Ask>) -> Result<(), Failure> {
         if ticked {
             self.tick();
         }
@@ -375,10 +379,10 @@ impl Core {
     /// served. Waiting ensures that the member never serves older data than it did before the restart.
     ///
     /// Returns `None` once replay is complete, or while the member is receiving a store, which replaces its data.
-    pub(in crate::member) fn replaying(&self) -> Option<(Index, Index)> {
+    pub(crate) fn replaying(&self) -> Option<(Index, Index)> {
         let is_behind =
-            self.positions.applied < self.positions.serves_from && !self.replica.node().is_catching_up();
-        is_behind.then_some((self.positions.applied, self.positions.serves_from))
+            self.storage.positions.applied < self.storage.positions.serves_from && !self.replica.node().is_catching_up();
+        is_behind.then_some((self.storage.positions.applied, self.storage.positions.serves_from))
     }
 
     fn leader_term(&self) -> Option<Term> {
@@ -386,29 +390,29 @@ impl Core {
     }
 
     /// When the next timer of leases or watches is due.
-    pub(in crate::member) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         let (lease, watch) = (self.leases.lessor.deadline(), self.watches.hub.deadline());
         lease.into_iter().chain(watch).min().map(|moment| self.leases.at(moment))
     }
 
     fn tick(&mut self) {
         let now = Instant::now();
-        self.feed(Event::Corrupt(self.is_corrupt));
+        self.feed(Event::Corrupt(self.alarms.is_corrupt));
         self.feed(Event::Tick);
         while let Some(Ask::Propose(.., by) | Ask::ChangeMembers(.., by)) = self.requests.held_back.front()
             && now.saturating_duration_since(by.asked_at) >= self.options.request_timeout
         {
             refuse(self.requests.held_back.pop_front().expect("there is a front"));
         }
-        if is_due(Some(self.last_beat), PULSE_EVERY, now) {
-            self.last_beat = now;
+        if is_due(Some(self.storage.last_beat), PULSE_EVERY, now) {
+            self.storage.last_beat = now;
             // A proposal to change an alarm may have been lost: allow another.
-            self.own_alarm.is_asked = false;
+            self.alarms.is_asked = false;
             self.remind_of_old_storage(now);
             self.outbox.to_log.push(LogJob::Beat);
             self.outbox.to_store.push(StoreJob::Beat);
         }
-        if self.log_lacks_since.take_if(|since| now - *since >= FLUSH_HELPS).is_some() {
+        if self.storage.log_lacks_since.take_if(|since| now - *since >= FLUSH_HELPS).is_some() {
             self.feed(Event::LogRoom(false));
         }
         self.tend_alarms();
@@ -424,7 +428,7 @@ impl Core {
 
     fn ask(&mut self, ask: Ask) {
         match ask {
-            Ask::Propose(..) | Ask::ChangeMembers(..) if !self.store_room => self.hold_back(ask),
+            Ask::Propose(..) | Ask::ChangeMembers(..) if !self.storage.store_room => self.hold_back(ask),
             Ask::Propose(data, by) => {
                 self.submit(Waiter::Proposal(by), |request| Event::Propose { request, data });
             }
@@ -485,9 +489,9 @@ impl Core {
         let effects = self.replica.handle(event);
         effects.into_iter().for_each(|effect| self.carry_out(effect));
         let leader = self.leader();
-        if leader != self.known_leader {
-            self.known_leader = leader;
-            self.peer_table_is_old = true;
+        if leader != self.peers.known_leader {
+            self.peers.known_leader = leader;
+            self.peers.peer_table_is_old = true;
             self.figures.leader_changes += u64::from(leader.is_some());
         }
     }
@@ -496,8 +500,8 @@ impl Core {
         match report {
             Report::Persisted { ticket, took } => {
                 if let Some(took) = took {
-                    self.timings.last_sync = took;
-                    self.advice.sync(took);
+                    self.requests.timings.last_sync = took;
+                    self.peers.advice.sync(took);
                     self.health.record_sync(took);
                     self.figures.log_syncs.add(took);
                 }
@@ -509,17 +513,17 @@ impl Core {
             Report::Applied(report) => self.applied(*report)?,
             Report::Scanned(scanned) => self.watches.scanned(scanned),
             Report::Transfer(done) => {
-                self.transfers.done(&done);
+                self.storage.transfers.done(&done);
                 self.feed(Event::Transfer(done));
             }
-            Report::NoRoomForTransfer(what) => self.transfers.stand_still(what),
+            Report::NoRoomForTransfer(what) => self.storage.transfers.stand_still(what),
             Report::Answered(answered) => answered.iter().for_each(|answered| answered.deliver()),
             Report::Flushed { index, usage, pending_bytes, took } => {
-                self.positions.flushed = index;
+                self.storage.positions.flushed = index;
                 took.into_iter().for_each(|took| self.figures.flushes.add(took));
                 self.figures.db_file_bytes = usage.file_bytes;
                 self.figures.db_used_bytes = usage.used_bytes;
-                self.quota.flushed(usage.used_bytes, pending_bytes);
+                self.storage.quota.flushed(usage.used_bytes, pending_bytes);
                 self.outbox.to_log.push(LogJob::Release(index));
             }
             Report::Failed(why) => return Err(Failure { why, is_lasting: false }),
@@ -532,18 +536,18 @@ impl Core {
     /// and proposals are rejected only if the flush does not help within `FLUSH_HELPS`.
     fn set_log_room(&mut self, room: bool) {
         if room {
-            self.log_lacks_since = None;
+            self.storage.log_lacks_since = None;
             self.feed(Event::LogRoom(true));
         } else {
-            self.log_lacks_since = Some(Instant::now());
+            self.storage.log_lacks_since = Some(Instant::now());
             self.outbox.to_store.push(StoreJob::FlushAll);
         }
     }
 
     fn set_store_room(&mut self, room: bool) {
-        self.store_room = room;
+        self.storage.store_room = room;
         self.feed(Event::StoreRoom(room));
-        while self.store_room
+        while self.storage.store_room
             && let Some(ask) = self.requests.held_back.pop_front()
         {
             self.ask(ask);
@@ -555,7 +559,7 @@ impl Core {
         (figures.revision, figures.compacted) = (report.revision, report.compacted);
         figures.proposals_applied += report.entries;
         figures.slow_applies += u64::from(report.took >= self.options.slow_request);
-        self.quota.applied(report.pending_bytes);
+        self.storage.quota.applied(report.pending_bytes);
         let may_have_gone = report.alarms.is_some() || report.members.is_some();
         self.heed_alarms(&mut report);
         if let Some(members) = report.members {
@@ -576,17 +580,17 @@ impl Core {
         for (entry, hash, revision) in report.compactions {
             self.compacted(DigestOf::Applied(entry), hash, revision);
         }
-        self.positions.applied = report.index;
-        self.timings.applied = (report.handed_at, report.took);
+        self.storage.positions.applied = report.index;
+        self.requests.timings.applied = Some((report.handed_at, report.took));
         self.watches.applied(report.news, report.revision, report.compacted);
         self.leases.applied(&report.leases);
-        self.pin = report.pin.map(Rc::new);
+        self.requests.pin = report.pin.map(Rc::new);
         self.feed(Event::Applied { index: report.index, outcomes: report.outcomes });
-        self.pin = None;
+        self.requests.pin = None;
         Ok(())
     }
 
-    pub(in crate::member) fn take_accesses(&mut self, stored: Vec<StoredAccess>) {
+    pub(crate) fn take_accesses(&mut self, stored: Vec<StoredAccess>) {
         let ours = [self.identity.cluster, ClusterId(self.member_table.cluster.follows)];
         self.accesses.update(stored, ours);
     }
@@ -604,9 +608,9 @@ impl Core {
             Effect::Append(append) => {
                 self.note_demotion(&append);
                 let members = self.replica.node().membership();
-                if *members != self.members {
-                    self.peer_table_is_old = true;
-                    self.members.clone_from(members);
+                if *members != self.peers.members {
+                    self.peers.peer_table_is_old = true;
+                    self.peers.members.clone_from(members);
                     self.accesses.wake();
                     self.outbox.to_log.push(LogJob::Members(members.clone()));
                 }
@@ -615,11 +619,11 @@ impl Core {
             }
             Effect::Apply(entries) => {
                 let durable = self.replica.node().durable();
-                self.positions.durable_told = durable;
+                self.storage.positions.durable_told = durable;
                 self.outbox.to_store.push(StoreJob::Apply { entries, durable, handed_at: Instant::now() });
             }
             Effect::Transfer(job) => {
-                self.transfers.begins(&job, self.figures.revision);
+                self.storage.transfers.begins(&job, self.figures.revision);
                 self.outbox.to_store.push(StoreJob::Transfer(job));
             }
             Effect::Answer { request, answer } => self.answer(request, answer),
@@ -630,8 +634,8 @@ impl Core {
     /// Tells the store thread how far the WAL is durable. The store flushes only entries that this board's WAL has.
     fn tell_durable(&mut self) {
         let durable = self.replica.node().durable();
-        if durable != self.positions.durable_told {
-            self.positions.durable_told = durable;
+        if durable != self.storage.positions.durable_told {
+            self.storage.positions.durable_told = durable;
             self.outbox.to_store.push(StoreJob::Durable(durable));
         }
     }
@@ -666,7 +670,7 @@ impl Core {
         match answer {
             Answer::Applied(Outcome::Refused(error)) => Err(error),
             Answer::Applied(outcome) => {
-                let pin = names_places(&outcome).and(self.pin.clone());
+                let pin = names_places(&outcome).and(self.requests.pin.clone());
                 Ok(Applied { outcome, _pin: pin })
             }
             answer => Err(error_of(answer)),
@@ -674,31 +678,31 @@ impl Core {
     }
 
     /// Counts the request if it was slow. Returns `Some` if it should be logged, which is subject to a rate limit.
-    pub(in crate::member) fn is_to_be_named(&mut self, took: Duration) -> Option<LeftOut> {
+    pub(crate) fn is_to_be_named(&mut self, took: Duration) -> Option<LeftOut> {
         if took < self.options.slow_request {
             return None;
         }
         self.figures.slow_requests += 1;
-        self.timings.log.may(Instant::now())
+        self.requests.timings.log.may(Instant::now())
     }
 
     fn name_if_slow(&mut self, what: &'static str, asked_at: Instant) {
         let took = asked_at.elapsed();
         let Some(left_out) = self.is_to_be_named(took) else { return };
-        let (handed_at, apply) = self.timings.applied;
-        let parts = match handed_at.checked_duration_since(asked_at) {
+        let Timings { applied, last_sync, .. } = self.requests.timings;
+        let parts = match applied.and_then(|(at, apply)| Some((at.checked_duration_since(asked_at)?, apply))) {
             None => ", in which nothing was committed".to_owned(),
-            Some(to_commit) => format!(
+            Some((to_commit, apply)) => format!(
                 ": to be committed {} ms (last sync {} ms), to be applied {} ms",
                 to_commit.as_millis(),
-                self.timings.last_sync.as_millis(),
+                last_sync.as_millis(),
                 apply.as_millis()
             ),
         };
         log::warn!("slow request: {what} took {} ms{parts}{left_out}", took.as_millis());
     }
 
-    pub(in crate::member) fn figures(&self) -> Figures {
+    pub(crate) fn figures(&self) -> Figures {
         let (node, hub) = (self.replica.node(), &self.watches.hub);
         Figures {
             watchers: hub.watchers() as u64,
@@ -709,7 +713,7 @@ impl Core {
             is_leader: self.is_leader(),
             proposals_committed: node.commit().0,
             proposals_pending: (self.requests.waiting.len() + self.requests.held_back.len()) as u64,
-            pending_bytes: self.quota.pending_bytes(),
+            pending_bytes: self.storage.quota.pending_bytes(),
             ..self.figures.clone()
         }
     }
@@ -737,7 +741,7 @@ fn error_of(answer: Answer) -> Error {
 }
 
 /// The name of a command in log messages.
-pub(in crate::member) fn what_is(command: &Command) -> &'static str {
+pub(crate) fn what_is(command: &Command) -> &'static str {
     match command {
         Command::Put(_) => "put",
         Command::DeleteRange(_) => "delete",

@@ -37,12 +37,12 @@ impl Core {
                 },
                 PeerEvent::Greeted { by, memory } => self.feed(Event::Greeted { by, memory }),
                 PeerEvent::Met(id) => {
-                    self.gone.remove(&id);
+                    self.peers.gone.remove(&id);
                     self.health.left.take_if(|left| *left == id);
                     self.feed(Event::PeerMet(id));
                 }
                 PeerEvent::Lost(id) => {
-                    self.gone.insert(id);
+                    self.peers.gone.insert(id);
                     self.feed(Event::PeerLost(id));
                 }
                 PeerEvent::Refused { by, reason: Refusal::Removed } => self.is_removed_by(by),
@@ -59,14 +59,14 @@ impl Core {
     }
 
     /// Called when a member's table lists this one as removed.
-    pub(in crate::member) fn is_removed_by(&mut self, by: NodeId) {
+    pub(crate) fn is_removed_by(&mut self, by: NodeId) {
         let me = self.me();
         let why = format!(
             "member {me} was removed from the cluster, as member {by} says: to bring this board back, clear its whole data \
              directory, tls/ in it too, and {}",
             self.way_back()
         );
-        self.leaving.get_or_insert_with(|| (Instant::now(), Failure::lasting(why)));
+        self.peers.leaving.get_or_insert_with(|| (Instant::now(), Failure::lasting(why)));
     }
 
     /// Handles a peer's claim that this board is not the member that it knows under this id.
@@ -122,29 +122,29 @@ impl Core {
 
     /// Stops a removed member after a delay, so that the client that requested the removal receives its response.
     pub(super) fn leave_in_time(&self) -> Result<(), Failure> {
-        match &self.leaving {
+        match &self.peers.leaving {
             Some((since, why)) if since.elapsed() >= LAST_WORDS => Err(why.clone()),
             _ => Ok(()),
         }
     }
 
     /// Records that a member was found at a URL other than the one in its row. Returns false if nothing changed.
-    pub(in crate::member) fn heard_of(&mut self, id: NodeId, url: PeerUrl) -> bool {
+    pub(crate) fn heard_of(&mut self, id: NodeId, url: PeerUrl) -> bool {
         let is_news = self.member_table.heard_of(id, url);
-        self.peer_table_is_old |= is_news;
+        self.peers.peer_table_is_old |= is_news;
         is_news
     }
 
     /// Records the member list on a board that knows no members yet. Returns false if nothing changed.
-    pub(in crate::member) fn heard_of_all(&mut self, told: MemberList, url: PeerUrl) -> bool {
+    pub(crate) fn heard_of_all(&mut self, told: MemberList, url: PeerUrl) -> bool {
         let is_news = self.member_table.heard_of_all(told, url);
-        self.peer_table_is_old |= is_news;
+        self.peers.peer_table_is_old |= is_news;
         is_news
     }
 
     /// The table of members for peers, if it has changed since the last call.
-    pub(in crate::member) fn peer_table(&mut self) -> Option<PeerTable> {
-        mem::take(&mut self.peer_table_is_old).then(|| {
+    pub(crate) fn peer_table(&mut self) -> Option<PeerTable> {
+        mem::take(&mut self.peers.peer_table_is_old).then(|| {
             let mut peer_table = self.member_table.peer_table(self.membership(), self.me(), self.leader());
             for member in &mut peer_table.members {
                 member.votes |= self.keyless().contains(&member.id);

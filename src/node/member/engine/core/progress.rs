@@ -142,7 +142,7 @@ fn receiving(moving: &Moving) -> String {
 
 impl Core {
     pub(super) fn transfer_conditions(&self) -> impl Iterator<Item = Condition> {
-        let Transfers { to, here, stuck } = &self.transfers;
+        let Transfers { to, here, stuck } = &self.storage.transfers;
         let here = here.iter().map(|moving| conditions::CATCHING_UP.with(receiving(moving), ""));
         let to = to.iter().map(|(peer, moving)| {
             conditions::SENDING_STORE.with(sending(*peer, moving, self.figures.revision), "")
@@ -151,7 +151,7 @@ impl Core {
     }
 
     /// While the cluster is forming, reports how many boards are missing and how to continue without them.
-    pub(in crate::member) fn founding_advice(&self) -> Option<Condition> {
+    pub(crate) fn founding_advice(&self) -> Option<Condition> {
         let note = self.founding_note()?;
         let (missing, size) = self.awaited_boards()?;
         let there = size.saturating_sub(missing).max(1);
@@ -161,7 +161,7 @@ impl Core {
         ))
     }
 
-    pub(in crate::member) fn starting(&self) -> Option<Condition> {
+    pub(crate) fn starting(&self) -> Option<Condition> {
         let (applied, until) = self.replaying()?;
         let details = format!(
             "starting: {applied} of {until} log entries are applied that were committed before the start; reads wait until all are"
@@ -171,26 +171,26 @@ impl Core {
 
     /// Returns whether it is time to sample round-trip times. The rate matches the ping rate, so that no measurement is
     /// counted twice.
-    pub(in crate::member) fn wants_round_trips(&mut self) -> bool {
+    pub(crate) fn wants_round_trips(&mut self) -> bool {
         let now = Instant::now();
-        let wants = self.has_others() && is_due(Some(self.last_look), LOOK_EVERY, now);
+        let wants = self.has_others() && is_due(Some(self.peers.advice.sampled_at), LOOK_EVERY, now);
         if wants {
-            self.last_look = now;
+            self.peers.advice.sampled_at = now;
         }
         wants
     }
 
     /// Takes the latest round trip to each voter, and logs advice on timeouts if it is due.
-    pub(in crate::member) fn round_trips(&mut self, trips: impl Iterator<Item = (NodeId, Duration)>) {
+    pub(crate) fn round_trips(&mut self, trips: impl Iterator<Item = (NodeId, Duration)>) {
         let now = Instant::now();
-        self.advice.tick(now);
+        self.peers.advice.tick(now);
         let voters = &self.replica.node().membership().voters;
-        trips.filter(|(id, _)| voters.contains(id)).for_each(|(_, took)| self.advice.round_trip(took));
-        if !self.is_leader() || !is_due(self.advised_at, ADVISE_EVERY, now) {
+        trips.filter(|(id, _)| voters.contains(id)).for_each(|(_, took)| self.peers.advice.round_trip(took));
+        if !self.is_leader() || !is_due(self.peers.advice.logged_at, ADVISE_EVERY, now) {
             return;
         }
-        if let Some(suggestion) = self.advice.suggest(self.options.heartbeat, self.options.election) {
-            self.advised_at = Some(now);
+        if let Some(suggestion) = self.peers.advice.suggest(self.options.heartbeat, self.options.election) {
+            self.peers.advice.logged_at = Some(now);
             log::warn!("{suggestion}");
         }
     }

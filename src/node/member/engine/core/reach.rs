@@ -86,33 +86,33 @@ pub(super) struct ReachReports {
 
 impl Core {
     /// Tries to reach the voters for a while, because a client has asked why there is no leader.
-    pub(in crate::member) fn try_voters(&mut self) {
+    pub(crate) fn try_voters(&mut self) {
         self.try_peers(self.voters(), false);
     }
 
     fn try_peers(&mut self, peers: impl IntoIterator<Item = NodeId>, is_led: bool) {
         let peers: BTreeSet<NodeId> = peers.into_iter().take(CUTS_MAX).collect();
         let now = Instant::now();
-        let test = &mut self.connection_test;
+        let test = &mut self.peers.connection_test;
         (test.until, test.is_led) = (Some(now + TRY_FOR), is_led);
         if peers != test.peers {
             (test.peers, test.begun, test.told) = (peers, Some(now), None);
-            self.peer_table_is_old = true;
+            self.peers.peer_table_is_old = true;
         }
     }
 
     /// Called at each tick.
     pub(super) fn end_connection_test(&mut self, now: Instant) {
-        if self.connection_test.until.is_some_and(|until| now >= until) {
-            self.connection_test =
-                ConnectionTest { told: self.connection_test.told.take(), ..ConnectionTest::default() };
-            self.peer_table_is_old = true;
+        if self.peers.connection_test.until.is_some_and(|until| now >= until) {
+            self.peers.connection_test =
+                ConnectionTest { told: self.peers.connection_test.told.take(), ..ConnectionTest::default() };
+            self.peers.peer_table_is_old = true;
         }
     }
 
     /// Called at each tick.
     pub(super) fn note_presence(&mut self, now: Instant) {
-        let (node, heard_since) = (self.replica.node(), &mut self.reach_reports.heard_since);
+        let (node, heard_since) = (self.replica.node(), &mut self.peers.reach_reports.heard_since);
         heard_since.retain(|id, _| node.hears(*id));
         for id in node.membership().members().filter(|id| node.hears(*id)) {
             heard_since.entry(id).or_insert(now);
@@ -121,24 +121,24 @@ impl Core {
 
     /// Returns whether this peer is under test, so that its connection stays open even if there is nothing to send.
     pub(super) fn is_tried(&self, id: NodeId) -> bool {
-        self.connection_test.peers.contains(&id)
+        self.peers.connection_test.peers.contains(&id)
     }
 
     /// Returns whether it is time to check which peers this member can reach. Called at each tick.
-    pub(in crate::member) fn wants_reach(&mut self) -> bool {
+    pub(crate) fn wants_reach(&mut self) -> bool {
         let now = Instant::now();
         let is_led = self.leader().is_some_and(|leader| leader != self.me());
         let votes = self.membership().voters.len() > 2 && self.is_voter(self.me());
-        let is_due = is_due(self.connection_test.looked_at, LOOK_EVERY, now);
-        let wants = is_led && (self.connection_test.is_led || votes && is_due);
+        let is_due = is_due(self.peers.connection_test.looked_at, LOOK_EVERY, now);
+        let wants = is_led && (self.peers.connection_test.is_led || votes && is_due);
         if wants {
-            self.connection_test.looked_at = Some(now);
+            self.peers.connection_test.looked_at = Some(now);
         }
         wants
     }
 
     /// Reports to the leader which voters, and which of the peers under test, this member cannot reach.
-    pub(in crate::member) fn tell_reach(&mut self, reach: &[PeerReach]) {
+    pub(crate) fn tell_reach(&mut self, reach: &[PeerReach]) {
         let (now, me) = (Instant::now(), self.me());
         let Some(leader) = self.leader() else { return };
         let votes = self.is_voter(me);
@@ -148,22 +148,22 @@ impl Core {
         let is_tried = |id: &NodeId| {
             reach.iter().any(|reach| reach.id == *id && (reach.unreached_for.is_none() || is_cut(&reach)))
         };
-        let begun = self.connection_test.begun.filter(|_| self.connection_test.is_led);
+        let begun = self.peers.connection_test.begun.filter(|_| self.peers.connection_test.is_led);
         let is_over = begun.is_none_or(|begun| now.saturating_duration_since(begun) >= 2 * CUT_AFTER);
-        if !is_over && !self.connection_test.peers.iter().filter(|id| is_asked(**id)).all(is_tried) {
+        if !is_over && !self.peers.connection_test.peers.iter().filter(|id| is_asked(**id)).all(is_tried) {
             return;
         }
         let cut = reach.iter().filter(|reach| is_asked(reach.id)).filter(is_cut).take(CUTS_MAX);
         let cuts: Cuts = cut.map(|reach| (reach.id, short(&self.how_unreached(reach)))).collect();
         let ids: Vec<NodeId> = cuts.iter().map(|(id, _)| *id).collect();
         let is_quiet = ids.is_empty() && begun.is_none();
-        let is_known = match self.connection_test.told.as_ref().filter(|told| told.to == leader) {
+        let is_known = match self.peers.connection_test.told.as_ref().filter(|told| told.to == leader) {
             Some(told) if told.cuts == ids => is_quiet || !is_due(Some(told.at), TELL_EVERY, now),
             Some(_) => false,
             None => is_quiet,
         };
         if !is_known {
-            self.connection_test.told = Some(Told { at: now, to: leader, cuts: ids });
+            self.peers.connection_test.told = Some(Told { at: now, to: leader, cuts: ids });
             self.tell_unasked(leader, cuts);
         }
     }
@@ -179,10 +179,10 @@ impl Core {
         if self.is_leader() {
             cuts.iter_mut().for_each(|(_, why)| *why = short(why));
             if self.membership().contains(from) {
-                self.reach_reports.by.insert(from, (Instant::now(), cuts));
+                self.peers.reach_reports.by.insert(from, (Instant::now(), cuts));
                 self.warn_of_cuts();
             }
-            if self.reach_reports.tried.contains_key(&from) {
+            if self.peers.reach_reports.tried.contains_key(&from) {
                 self.look_again();
             }
         } else if self.leader() == Some(from) {
@@ -192,7 +192,7 @@ impl Core {
 
     /// On the leader: asks these learners to test their connections to the voters and to each other.
     pub(super) fn ask_to_try(&mut self, learners: &[NodeId], now: Instant) {
-        let reach_reports = &mut self.reach_reports;
+        let reach_reports = &mut self.peers.reach_reports;
         let is_new = !learners.iter().all(|id| reach_reports.tried.contains_key(id));
         reach_reports.tried.retain(|id, _| learners.contains(id));
         learners.iter().for_each(|id| {
@@ -211,13 +211,13 @@ impl Core {
 
     /// Called when the term or the leader has changed.
     pub(super) fn forget_reach_reports(&mut self) {
-        self.reach_reports = ReachReports::default();
+        self.peers.reach_reports = ReachReports::default();
     }
 
     /// Returns whether the learner has reported its test result, or has not responded within `ANSWER_MAX`.
     pub(super) fn has_tried(&self, id: NodeId, now: Instant) -> bool {
-        let asked = self.reach_reports.tried.get(&id);
-        let has_told = |asked: &Instant| self.reach_reports.by.get(&id).is_some_and(|(at, _)| at >= asked);
+        let asked = self.peers.reach_reports.tried.get(&id);
+        let has_told = |asked: &Instant| self.peers.reach_reports.by.get(&id).is_some_and(|(at, _)| at >= asked);
         asked.is_some_and(|asked| has_told(asked) || now.saturating_duration_since(*asked) >= ANSWER_MAX)
     }
 
@@ -226,15 +226,15 @@ impl Core {
         let node = self.replica.node();
         let is_there = move |id: NodeId| node.membership().contains(id) && node.hears(id);
         let report =
-            self.reach_reports.by.get(&id).filter(|(at, _)| at.elapsed() < FORGET_AFTER && is_there(id));
+            self.peers.reach_reports.by.get(&id).filter(|(at, _)| at.elapsed() < FORGET_AFTER && is_there(id));
         report.into_iter().flat_map(|(_, cuts)| cuts).filter(move |(other, _)| is_there(*other))
     }
 
     /// Like `cuts_by`, but for display to operators. Omits cuts where either member has only just come back online.
     fn lasting_cuts_by(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
-        let told = self.reach_reports.by.get(&id).map(|(at, _)| *at);
+        let told = self.peers.reach_reports.by.get(&id).map(|(at, _)| *at);
         let was_there = move |member: NodeId| {
-            let since = self.reach_reports.heard_since.get(&member);
+            let since = self.peers.reach_reports.heard_since.get(&member);
             told.zip(since)
                 .is_some_and(|(told, since)| told.saturating_duration_since(*since) >= RECONNECTED_AFTER)
         };
@@ -244,7 +244,7 @@ impl Core {
     /// The members that have no connection to member `id`, regardless of which side reported it.
     pub(super) fn cut_from(&self, id: NodeId) -> Vec<NodeId> {
         let by_others =
-            self.reach_reports.by.keys().filter(|by| self.cuts_by(**by).any(|(cut, _)| *cut == id));
+            self.peers.reach_reports.by.keys().filter(|by| self.cuts_by(**by).any(|(cut, _)| *cut == id));
         let cuts: BTreeSet<NodeId> =
             self.cuts_by(id).map(|(cut, _)| *cut).chain(by_others.copied()).collect();
         cuts.into_iter().collect()
@@ -310,10 +310,10 @@ impl Core {
     fn warn_of_cuts(&mut self) {
         let pairs = |by: NodeId| self.lasting_cuts_by(by).map(move |(cut, _)| (by.min(*cut), by.max(*cut)));
         let cuts: BTreeSet<(NodeId, NodeId)> =
-            self.reach_reports.by.keys().copied().flat_map(pairs).collect();
-        if !cuts.is_subset(&self.reach_reports.warned) {
+            self.peers.reach_reports.by.keys().copied().flat_map(pairs).collect();
+        if !cuts.is_subset(&self.peers.reach_reports.warned) {
             self.link_conditions().iter().for_each(|note| log::warn!("{note}"));
-            self.reach_reports.warned.extend(cuts);
+            self.peers.reach_reports.warned.extend(cuts);
         }
     }
 }

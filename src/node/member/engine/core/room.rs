@@ -13,8 +13,8 @@ use super::Core;
 
 impl Core {
     pub(super) fn set_database_room(&mut self, has_room: bool) {
-        if self.quota.set_room(has_room) {
-            self.own_alarm.is_for_room |= !has_room;
+        if self.storage.quota.set_room(has_room) {
+            self.alarms.is_for_room |= !has_room;
             self.feed(Event::DatabaseRoom(has_room));
             self.tend_alarms();
         }
@@ -28,16 +28,16 @@ impl Core {
         } else {
             BTreeSet::new()
         };
-        if spared == self.spared {
+        if spared == self.storage.spared {
             return;
         }
-        for id in spared.difference(&self.spared) {
+        for id in spared.difference(&self.storage.spared) {
             log::warn!("{}", self.without(*id));
         }
-        for id in self.spared.difference(&spared).filter(|_| self.is_leader()) {
+        for id in self.storage.spared.difference(&spared).filter(|_| self.is_leader()) {
             log::info!("{} gets what it lacks", self.who(*id));
         }
-        self.spared = spared;
+        self.storage.spared = spared;
     }
 
     pub(super) fn without(&self, id: NodeId) -> Condition {
@@ -50,8 +50,8 @@ impl Core {
 
     /// Returns a condition if this board's disk is full. The board may then never receive the entries that a request
     /// waits for.
-    pub(in crate::member) fn own_lack(&self) -> Option<Condition> {
-        (!self.quota.has_room()).then(|| {
+    pub(crate) fn own_lack(&self) -> Option<Condition> {
+        (!self.storage.quota.has_room()).then(|| {
             let details = format!(
                 "the disk of this board ({}) is full, so it rejects puts and may miss changes",
                 self.options.name
@@ -67,7 +67,7 @@ impl Core {
     }
 
     /// Explains a NOSPACE error: lists the active NOSPACE alarms, or reports this board's full disk.
-    pub(in crate::member) fn why_no_room(&self) -> Option<String> {
+    pub(crate) fn why_no_room(&self) -> Option<String> {
         let alarms = self.active_alarms().into_iter().filter(|(_, kind)| *kind == AlarmKind::NoSpace);
         let alarms: Vec<String> = alarms.map(|alarm| self.explain(alarm).to_string()).collect();
         (!alarms.is_empty()).then(|| alarms.join("; ")).or_else(|| Some(self.own_lack()?.to_string()))

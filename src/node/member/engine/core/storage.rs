@@ -47,13 +47,13 @@ impl Core {
                 }
             ),
             Notice::StorageIsWhole { last } => {
-                self.notices.old_since = None;
-                self.is_whole_again = true;
+                self.health.notices.old_since = None;
+                self.storage.is_whole_again = true;
                 log::info!("this board has all data again, up to entry {last}, and votes as before");
             }
             Notice::PeerIsOld { peer, acknowledged } => {
                 let peer = self.name_of(peer);
-                if let Some(left_out) = self.notices.peers.may(now) {
+                if let Some(left_out) = self.health.notices.peers.may(now) {
                     log::warn!(
                         "{peer} has lost entries that it had acknowledged, up to {acknowledged}: its storage went back in time; it is sent \
                          them again{left_out}"
@@ -62,7 +62,7 @@ impl Core {
             }
             Notice::SourceDiffers { source, entry } => {
                 let source = self.name_of(source);
-                if let Some(left_out) = self.notices.contradictions.may(now) {
+                if let Some(left_out) = self.health.notices.contradictions.may(now) {
                     log::error!(
                         "{source} has committed entry {entry}, and this board has committed another one at that index: the storage of a \
                          majority went back in time. This board takes nothing from it, and asks the leader. Compare the boards by \
@@ -72,7 +72,7 @@ impl Core {
             }
             Notice::Contradiction { leader, commit } => {
                 let leader = self.name_of(leader);
-                if let Some(left_out) = self.notices.contradictions.may(now) {
+                if let Some(left_out) = self.health.notices.contradictions.may(now) {
                     log::error!(
                         "{leader} leads, and its log contradicts what is committed here, at entry {commit}: the storage of one of these boards \
                          went back in time. This board takes nothing from it. If the newest data is here, start this board with \
@@ -85,7 +85,7 @@ impl Core {
     }
 
     /// Why this member is not ready, for its status and `/readyz`.
-    pub(in crate::member) fn old_storage(&self) -> Option<Condition> {
+    pub(crate) fn old_storage(&self) -> Option<Condition> {
         let node = self.replica.node();
         if !node.is_old() {
             return None;
@@ -99,7 +99,7 @@ impl Core {
     }
 
     /// The names of the voters whose storage was rolled back.
-    pub(in crate::member) fn old_voters(&self) -> Vec<String> {
+    pub(crate) fn old_voters(&self) -> Vec<String> {
         let node = self.replica.node();
         let is_old =
             |id: &&NodeId| if **id == node.id() { node.is_old() } else { node.greeted_old().contains(*id) };
@@ -111,7 +111,7 @@ impl Core {
 
     /// If rolled-back storage prevents a leader from being elected or trusted, explains that and what an operator can
     /// do.
-    pub(in crate::member) fn why_old(&self) -> Option<String> {
+    pub(crate) fn why_old(&self) -> Option<String> {
         let old = self.old_voters();
         let (voters, needed) = (self.membership().voters.len(), self.membership().majority());
         let (last, newest) = self.newest_log();
@@ -146,32 +146,32 @@ impl Core {
     pub(super) fn remind_of_old_storage(&mut self, now: Instant) {
         let is_led = self.leader().is_some() && self.replica.node().believes_leader();
         let Some(why) = self.why_old().filter(|_| !is_led) else {
-            self.notices.old_since = None;
+            self.health.notices.old_since = None;
             return;
         };
-        let since = *self.notices.old_since.get_or_insert(now);
-        if is_due(Some(since), WAITS, now) && is_due(self.notices.reminded_at, AGAIN_AFTER, now) {
-            self.notices.reminded_at = Some(now);
+        let since = *self.health.notices.old_since.get_or_insert(now);
+        if is_due(Some(since), WAITS, now) && is_due(self.health.notices.reminded_at, AGAIN_AFTER, now) {
+            self.health.notices.reminded_at = Some(now);
             log::warn!("{NO_LEADER}: {why}");
         }
     }
 
     /// Called at each tick. Returns true if there has been no leader for long enough to log the reason. It returns true
     /// only once per outage, because logging wears out SD cards.
-    pub(in crate::member) fn lacks_leader(&mut self, now: Instant) -> bool {
+    pub(crate) fn lacks_leader(&mut self, now: Instant) -> bool {
         if self.leader().is_some() || self.voters().is_empty() {
-            (self.notices.leaderless_since, self.notices.is_leaderless_told) = (None, false);
+            (self.health.notices.leaderless_since, self.health.notices.is_leaderless_told) = (None, false);
             return false;
         }
-        let since = *self.notices.leaderless_since.get_or_insert(now);
+        let since = *self.health.notices.leaderless_since.get_or_insert(now);
         let is_late = is_due(Some(since), WAITS, now);
         // Rolled-back storage has its own reminder.
-        is_late && !mem::replace(&mut self.notices.is_leaderless_told, is_late) && self.why_old().is_none()
+        is_late && !mem::replace(&mut self.health.notices.is_leaderless_told, is_late) && self.why_old().is_none()
     }
 
     /// Tells whether this member has had no leader for much longer than an election takes.
-    pub(in crate::member) fn is_election_overdue(&self) -> bool {
-        self.notices.leaderless_since.is_some_and(|since| since.elapsed() >= 10 * self.options.election)
+    pub(crate) fn is_election_overdue(&self) -> bool {
+        self.health.notices.leaderless_since.is_some_and(|since| since.elapsed() >= 10 * self.options.election)
     }
 
     /// The end of the longest log, and the name of the member that has it.

@@ -57,7 +57,7 @@ impl Core {
     pub(super) fn compact_by_itself(&mut self, now: Instant) {
         let is_leader = self.is_leader();
         let (revision, compacted) = (self.figures.revision, self.figures.compacted);
-        let Some(compactor) = &mut self.compactor else { return };
+        let Some(compactor) = &mut self.storage.compactor else { return };
         if let Some(revision) = compactor.tick(now, revision, is_leader).filter(|at| *at > compacted) {
             log::debug!("automatic compaction at revision {revision}");
             self.propose_own(&Command::Compact { revision });
@@ -67,20 +67,20 @@ impl Core {
     pub(super) fn date_revisions(&mut self, now: Instant) {
         let is_behind = self.leader().is_none()
             || self.replica.node().is_catching_up()
-            || !self.store_room
-            || self.positions.applied.next() < self.positions.replay_until;
+            || !self.storage.store_room
+            || self.storage.positions.applied.next() < self.storage.positions.replay_until;
         let freshness = match () {
             () if is_behind => Freshness::Behind,
             () if self.is_leader() => Freshness::Leads,
             () => Freshness::Follows,
         };
-        self.revision_times.tick(now, self.figures.revision, freshness);
+        self.storage.revision_times.tick(now, self.figures.revision, freshness);
     }
 
-    pub(in crate::member) fn time_of(&mut self, revision: Revision) -> Option<Instant> {
+    pub(crate) fn time_of(&mut self, revision: Revision) -> Option<Instant> {
         // The revision may be newer than the last tick.
         self.date_revisions(Instant::now());
-        self.revision_times.of(revision)
+        self.storage.revision_times.of(revision)
     }
 
     /// Proposes a command for which no client waits.
