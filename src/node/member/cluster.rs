@@ -16,7 +16,7 @@ use super::{
 /// The id of the single watch on a stream returned by `Cluster::follow`.
 const FOLLOWED: WatchId = WatchId(0);
 
-/// Methods that only forward a call are documented on [`Member`].
+/// Methods that only forward a call are documented on [`Member`] and its handles.
 #[derive(Clone)]
 pub struct Cluster(Member);
 
@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     pub fn named_members(&self) -> BTreeMap<NodeId, String> {
-        self.0.named_members()
+        self.0.membership().named_members()
     }
 
     /// Waits until the members or their names differ from `known`. Checks once per tick.
@@ -80,7 +80,8 @@ impl Cluster {
 
     /// The name and the peer URLs of each member.
     pub async fn peer_urls(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
-        Ok(self.0.members(false).await?.into_iter().map(|member| (member.name, member.peer_urls)).collect())
+        let members = self.0.membership().members(false).await?;
+        Ok(members.into_iter().map(|member| (member.name, member.peer_urls)).collect())
     }
 
     /// Waits until this member loses its leader (`had` is true) or learns of a leader (`had` is false).
@@ -89,7 +90,7 @@ impl Cluster {
     }
 
     pub fn is_current(&self) -> bool {
-        self.0.is_current()
+        self.0.health().is_current()
     }
 
     /// Waits until `is_current` returns `wanted`.
@@ -98,15 +99,15 @@ impl Cluster {
     }
 
     pub fn report(&self, condition: Condition) {
-        self.0.report(condition);
+        self.0.health().report(condition);
     }
 
     pub fn warn(&self, condition: Condition) {
-        self.0.warn(condition);
+        self.0.health().warn(condition);
     }
 
     pub fn clear(&self, code: Code) {
-        self.0.clear(code);
+        self.0.health().clear(code);
     }
 
     pub async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
@@ -161,8 +162,10 @@ impl Cluster {
     /// Renews a lease, or grants a new one.
     pub async fn keep_lease(&self, lease: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
         match lease {
-            Some(id) => self.0.lease_keep_alive(id).await?.map(|_| id).ok_or(Error::LeaseNotFound),
-            None => Ok(self.0.lease_grant(LeaseId::NONE, ttl.as_secs() as i64).await?.0),
+            Some(id) => {
+                self.0.lease_handle().lease_keep_alive(id).await?.map(|_| id).ok_or(Error::LeaseNotFound)
+            }
+            None => Ok(self.0.lease_handle().lease_grant(LeaseId::NONE, ttl.as_secs() as i64).await?.0),
         }
     }
 

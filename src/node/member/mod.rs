@@ -41,7 +41,6 @@ mod startup;
 mod threads;
 mod trust;
 
-pub use self::board::{data_dir::unless_missing, file};
 pub use crate::peer::{CaCopy, PeerFigures};
 pub use solder_base::types::ClusterRow as ClusterSettings;
 pub use solder_core::snapshot::Content;
@@ -52,7 +51,10 @@ pub use self::{
     access::accesses::{AccessInfo, AccessUrl, NewAccess},
     board::{
         addresses::*,
-        data_dir::{DataDir as Claim, claim, cluster, has_data, is_in_use, resident, tls_dir},
+        data_dir::{
+            DataDir as Claim, claim, cluster, has_data, is_in_use, resident, tls_dir, unless_missing,
+        },
+        file,
         hardware::Hardware,
         open_error::OpenError,
         options::*,
@@ -77,12 +79,12 @@ pub use self::{
     requests::{
         console::{SCHEME as CONSOLE, prove as prove_console, withdraw as withdraw_console},
         follow::{changes_after, changes_in},
-        kv::Status,
+        health::Disk,
         leases::TimeToLive,
-        members::{Disk, is_peer_url},
+        members::is_peer_url,
         range::RangeReader,
         settings::{ClusterSettingsChange, MemberRole},
-        snapshots::SnapshotReader,
+        snapshots::{SnapshotReader, Status},
         watches::{WatchId, WatchRequest, WatchStream},
     },
     startup::{

@@ -32,7 +32,7 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
         Err(refusal) => return grpc.end(Err(&refusal)),
     };
     let route = Route::Call(row);
-    if api.member.users().is_enabled {
+    if api.member.auth().users().is_enabled {
         // Boxed, like every rare path, because a call reserves the memory for its whole future when it starts.
         return Box::pin(async move {
             let api = api.for_client(grpc.stream.requester().peer());

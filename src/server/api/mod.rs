@@ -174,7 +174,7 @@ impl Deref for Api {
 impl Handler for Api {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         let route = self.route(exchange);
-        if self.member.users().is_enabled {
+        if self.member.auth().users().is_enabled {
             let api = self.for_client(exchange.peer());
             return Box::pin(async move { api.serve_identified(route, exchange).await }).await;
         }
@@ -309,13 +309,13 @@ impl Api {
     /// yet, voters are missing, or a disk is full.
     fn explain(&self, refusal: Refusal) -> Refusal {
         let stuck =
-            || refusal.is_for_lack_of_leader().then(|| Some(self.member.why_stuck()?.to_string())).flatten();
+            || refusal.is_for_lack_of_leader().then(|| Some(self.member.health().why_stuck()?.to_string())).flatten();
         let others = || match refusal.error {
             Some(Error::UnhealthyCluster | Error::NotEnoughStartedMembers | Error::TransferTimeout) => {
-                Some(self.member.missing_voters()?.to_string())
+                Some(self.member.health().missing_voters()?.to_string())
             }
-            Some(Error::NoSpace) => self.member.why_no_room(),
-            _ if refusal.code == Code::DeadlineExceeded => Some(self.member.why_stale()?.to_string()),
+            Some(Error::NoSpace) => self.member.health().why_no_room(),
+            _ if refusal.code == Code::DeadlineExceeded => Some(self.member.health().why_stale()?.to_string()),
             _ => None,
         };
         let explanation = refusal.explanation.clone().or_else(stuck).or_else(others);

@@ -21,7 +21,7 @@ pub(super) fn explain(missing: &[SocketAddr]) -> Condition {
 /// Reports the missing addresses as a condition, and logs each one when it appears. Returns when none is missing.
 pub(super) async fn watch(member: Member, mut missing: Vec<SocketAddr>) {
     while !missing.is_empty() {
-        member.report(explain(&missing));
+        member.health().report(explain(&missing));
         Timer::after(LOOK_EVERY).await;
         let (here, still): (Vec<_>, Vec<_>) =
             missing.into_iter().partition(|address| is_own_address(address.ip()));
@@ -29,5 +29,5 @@ pub(super) async fn watch(member: Member, mut missing: Vec<SocketAddr>) {
             .for_each(|address| log::info!("this board has the address of {address} now, and serves there"));
         missing = still;
     }
-    member.clear(ADDRESS_MISSING);
+    member.health().clear(ADDRESS_MISSING);
 }

@@ -108,10 +108,10 @@ pub(super) async fn serve<T>(
 async fn certify<T>(member: &Member, certificate: &Certificate, always: bool) -> T {
     loop {
         if !always {
-            member.until_accessible(true).await;
+            member.auth().until_accessible(true).await;
         }
         let unused = async { if always { std::future::pending().await } else { until_unused(member).await } };
-        or(member.keep_listener_certificate(|config| set(certificate, Some(config))), unused).await;
+        or(member.certificates().keep_listener_certificate(|config| set(certificate, Some(config))), unused).await;
         set(certificate, None);
     }
 }
@@ -120,7 +120,7 @@ async fn certify<T>(member: &Member, certificate: &Certificate, always: bool) ->
 async fn open_addresses<T>(member: &Member, server: &HttpServer<Api>, settings: &Settings) -> T {
     let mut opened: BTreeMap<IpAddr, SocketAddr> = BTreeMap::new();
     loop {
-        member.until_accessible(true).await;
+        member.auth().until_accessible(true).await;
         let keep = async {
             loop {
                 open_new(member, server, settings, &mut opened);
@@ -136,8 +136,8 @@ async fn open_addresses<T>(member: &Member, server: &HttpServer<Api>, settings: 
 /// Returns once no access token has existed for `UNUSED_AFTER`.
 async fn until_unused(member: &Member) {
     loop {
-        member.until_accessible(false).await;
-        if within(UNUSED_AFTER, member.until_accessible(true)).await.is_none() {
+        member.auth().until_accessible(false).await;
+        if within(UNUSED_AFTER, member.auth().until_accessible(true)).await.is_none() {
             return;
         }
     }
@@ -159,7 +159,7 @@ fn open_new(
         let is_listened = |at: &SocketAddr| at.ip().is_unspecified() || at.ip() == *address;
         opened.contains_key(address) || settings.listen_client.iter().any(is_listened)
     };
-    member.clear(HTTPS_NOT_LISTENING);
+    member.health().clear(HTTPS_NOT_LISTENING);
     for address in here.iter().copied().filter(|address| !is_open(address)).collect::<Vec<_>>() {
         match Listener::bind(SocketAddr::new(address, port), true) {
             Ok(listener) => {
@@ -168,7 +168,7 @@ fn open_new(
                 server.open(listener);
             }
             Err(error) => member
-                .report(HTTPS_NOT_LISTENING.with(error, "free the port. Solder retries every few seconds")),
+                .health().report(HTTPS_NOT_LISTENING.with(error, "free the port. Solder retries every few seconds")),
         }
     }
 }

@@ -111,11 +111,11 @@ fn try_serve(settings: &Settings) -> Result<(), Trouble> {
     let peers =
         Peers::start(options::peers(tls, &opened), listeners, executor.clone(), fastrand::Rng::new())?;
     let (member, engine) = opened.start(Some(peers));
-    warnings.into_iter().chain(ignored).for_each(|condition| member.warn(condition));
+    warnings.into_iter().chain(ignored).for_each(|condition| member.health().warn(condition));
     let mut engine = pin!(engine);
-    if member.replaces().is_some() {
+    if member.joining().replaces().is_some() {
         // Everything that this board publishes contains its name, so it serves nothing until it has the new name.
-        let replaced = returning(member.replace(|why| waiting.say(why)), None);
+        let replaced = returning(member.joining().replace(|why| waiting.say(why)), None);
         let ended = async { Some(engine.as_mut().await) };
         if let Some(ended) = waiting.during(executor.run(future::or(ended, replaced))) {
             return ended.map_err(Trouble::from);
@@ -160,20 +160,20 @@ fn open_http(settings: &Settings) -> Option<Condition> {
 /// Reports the plain HTTP warning whenever authentication is disabled. While it is enabled, clients must log in.
 async fn warn_without_users(member: Member, warning: Condition) {
     loop {
-        let has_users = member.users().is_enabled;
+        let has_users = member.auth().users().is_enabled;
         if has_users {
-            member.clear(conditions::HTTP_OPEN)
+            member.health().clear(conditions::HTTP_OPEN)
         } else {
-            member.warn(warning.clone())
+            member.health().warn(warning.clone())
         }
-        member.while_users(|users| users.is_enabled == has_users).await;
+        member.auth().while_users(|users| users.is_enabled == has_users).await;
     }
 }
 
 /// On the founding board, opens the new cluster for the other boards to join. Then deletes the founding record, so that
 /// this happens only once.
 async fn form(member: Member, founding: Founding, tls_dir: PathBuf) {
-    member.begin_forming(&founding.formation, founding.secret).await;
+    member.joining().begin_forming(&founding.formation, founding.secret).await;
     smol::unblock(move || Founding::forget(&tls_dir)).await;
 }
 
@@ -278,7 +278,7 @@ async fn open_clients(member: Member, server: Rc<HttpServer<Api>>, listeners: Ve
 
 /// Waits until a single-member cluster can serve linearizable reads. Returns immediately in a larger cluster.
 async fn until_ready(member: &Member) {
-    while member.is_alone()
+    while member.membership().is_alone()
         && let Err(error) = member.read_barrier().await
     {
         log::debug!("not ready yet: {error}");
@@ -307,7 +307,7 @@ async fn tell_of_others(member: &Member, port: u16) {
     let is_other = |place: &&SocketAddr| place.port() != port || !is_here(place);
     let others: Vec<String> = found.iter().filter(is_other).map(ToString::to_string).collect();
     if !others.is_empty() {
-        member.warn(conditions::OTHER_CLUSTER_NEARBY.with(
+        member.health().warn(conditions::OTHER_CLUSTER_NEARBY.with(
             format!("this board begins alone; members of a cluster are in this network, at {}", others.join(", ")),
             "to join them, start this board with --discovery and the URL mdns:///join/.. that `solder invite` prints there. As long as no \
              client has written to it, it gives up its own store for that",
@@ -326,7 +326,7 @@ async fn announce(member: Member, settings: Settings, at: Vec<String>, begun: In
     };
     let (dir, took_ms) = (settings.data_dir.display(), begun.elapsed().as_millis());
     log::info!("{ready}; data in {dir}; {took_ms} ms after the start");
-    let is_empty = member.is_alone() && member.header().revision <= Revision(1);
+    let is_empty = member.membership().is_alone() && member.header().revision <= Revision(1);
     if is_empty && settings.discovery.is_none() && !settings.discovery_alone {
         log::info!(
             "the store is empty, and this board is a cluster of its own. If it belongs to a cluster, start it with --discovery and a URL \

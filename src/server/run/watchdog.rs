@@ -12,7 +12,7 @@ pub(super) async fn watch(member: Member) {
     let Some(interval) = notify::watchdog_interval() else { return };
     loop {
         Timer::after(interval).await;
-        let pulse = member.pulse();
+        let pulse = member.health().pulse();
         match pulse.engine.max(pulse.log).max(pulse.store) {
             age if age <= patience(interval) => notify::alive(),
             age => log::warn!("a thread has shown no sign of life for {} s: {pulse:?}", age.as_secs()),

@@ -33,7 +33,7 @@ use crate::{
         engine::{
             accesses::{BOARD, Value},
             core::Core,
-            handle::Member,
+            handle::AuthHandle,
         },
         joining::invitations::InviteError,
         requests::own_keys::{compare, delete, put},
@@ -82,17 +82,17 @@ pub struct AccessInfo {
     pub left_s: Option<i64>,
 }
 
-impl Member {
+impl AuthHandle<'_> {
     /// Creates an access token. With a `ttl_s` of 0 it never expires. Fails if the name is taken or the boards cannot
     /// get a certificate.
-    pub async fn access_new(&self, name: &str, rights: Rights, ttl_s: i64) -> Result<NewAccess, InviteError> {
+    pub async fn access_new(self, name: &str, rights: Rights, ttl_s: i64) -> Result<NewAccess, InviteError> {
         check_name(name)?;
         let pin = match self.engine.options.https.pin {
             Some(pin) => hex(pin),
             None => {
                 self.check_ca()?;
-                self.open_to_others().await?;
-                self.fingerprint(BoardTls::https_pin)?
+                self.member.joining().open_to_others().await?;
+                self.member.joining().fingerprint(BoardTls::https_pin)?
             }
         };
         let is_clients = |name: &&String| !name.starts_with(BOARD);
@@ -101,19 +101,19 @@ impl Member {
                 "there are {ACCESSES_MAX} accesses: end some with `solder access revoke NAME`"
             )));
         }
-        let (lease, ttl_s) = self.lease_of(ttl_s).await?;
+        let (lease, ttl_s) = self.member.joining().lease_of(ttl_s).await?;
         let secret = Secret(draw());
         let value = Value::new(&Access { hash: secret.hash(), rights }, self.engine.identity.cluster);
         let value = value.ends_after(ttl_s);
         let key = format!("{ACCESSES}{name}");
         let absent = compare(&key, CompareValue::Create(Revision(0)));
         let old_code_lease = self.code_lease(name);
-        let (code_lease, _) = self.lease_of(CODE_TTL_S).await?;
+        let (code_lease, _) = self.member.joining().lease_of(CODE_TTL_S).await?;
         let (code, put_code) = self.new_code(name, code_lease);
         // An expired token with this name may have left its browser secret behind.
         let [old_browser, _] = without_browser(name);
         let changes = vec![put(key, value.encode(), lease), put_code, old_browser];
-        if !self.change(vec![absent], changes).await? {
+        if !self.member.change(vec![absent], changes).await? {
             self.end_lease(code_lease).await;
             self.end_lease(lease).await;
             return Err(InviteError::Refused(format!(
@@ -134,9 +134,9 @@ impl Member {
 
     /// Checks that the cluster has a CA or can create one. A cluster set up with `--initial-cluster` cannot: its
     /// members authenticate each other in another way, or not at all.
-    fn check_ca(&self) -> Result<(), InviteError> {
+    fn check_ca(self) -> Result<(), InviteError> {
         let has_keys = self.engine.trust.borrow().as_ref().is_some_and(|tls| tls.pin().is_some());
-        if has_keys || (self.is_alone() && self.engine.options.reach.is_some()) {
+        if has_keys || (self.member.membership().is_alone() && self.engine.options.reach.is_some()) {
             Ok(())
         } else {
             Err(InviteError::Refused(
@@ -147,15 +147,15 @@ impl Member {
         }
     }
 
-    pub async fn accesses(&self) -> Result<Vec<AccessInfo>, Error> {
-        self.read_barrier().await?;
+    pub async fn accesses(self) -> Result<Vec<AccessInfo>, Error> {
+        self.member.read_barrier().await?;
         let known = self.engine.look(|core| core.accesses.known().clone());
         let mut infos = Vec::new();
         for (name, known) in known.into_iter().filter(|(name, _)| !name.starts_with(BOARD)) {
             let left_s = match known.lease {
                 LeaseId::NONE => None,
                 lease => {
-                    let by_lease = self.time_to_live(lease, false).await?.map_or(0, |left| left.ttl_s);
+                    let by_lease = self.member.lease_handle().remaining_s(lease).await?;
                     let by_clock = known.left_s().map(|left_s| i64::try_from(left_s).unwrap_or(i64::MAX));
                     Some(by_clock.map_or(by_lease, |left_s| left_s.min(by_lease)))
                 }
@@ -166,29 +166,29 @@ impl Member {
     }
 
     /// Returns the name and key prefix of each access token that this member knows.
-    pub fn access_prefixes(&self) -> Vec<(String, Bytes)> {
+    pub fn access_prefixes(self) -> Vec<(String, Bytes)> {
         let known = self.engine.look(|core| core.accesses.known().clone());
         let known = known.into_iter().filter(|(name, _)| !name.starts_with(BOARD));
         known.map(|(name, known)| (name, known.access.rights.prefix)).collect()
     }
 
     /// Returns the rights of an access token, or `None` if there is no token with this name.
-    pub async fn access_rights(&self, name: &str) -> Result<Option<Rights>, Error> {
-        self.read_barrier().await?;
+    pub async fn access_rights(self, name: &str) -> Result<Option<Rights>, Error> {
+        self.member.read_barrier().await?;
         let known = self.engine.look(|core| core.accesses.known().get(name).cloned());
         Ok(known.map(|known| known.access.rights))
     }
 
     /// Revokes an access token on all boards. Returns false if there is no token with this name.
-    pub async fn access_revoke(&self, name: &str) -> Result<bool, Error> {
-        self.read_barrier().await?;
+    pub async fn access_revoke(self, name: &str) -> Result<bool, Error> {
+        self.member.read_barrier().await?;
         let Some(known) = self.engine.look(|core| core.accesses.known().get(name).cloned()) else {
             return Ok(false);
         };
         let key = format!("{ACCESSES}{name}");
         let code_lease = self.code_lease(name);
         let [browser, code] = without_browser(name);
-        self.change(Vec::new(), vec![delete(KeyRange::single(key.as_bytes())), browser, code]).await?;
+        self.member.change(Vec::new(), vec![delete(KeyRange::single(key.as_bytes())), browser, code]).await?;
         self.end_lease(known.lease).await;
         self.end_lease(code_lease).await;
         log::info!("revoked the access {name}");
@@ -196,7 +196,7 @@ impl Member {
     }
 
     /// Revokes a lease that is no longer needed. Errors are ignored, because the lease expires anyway.
-    pub(super) async fn end_lease(&self, lease: LeaseId) {
+    pub(super) async fn end_lease(self, lease: LeaseId) {
         if !lease.is_none() {
             let _ = self.engine.propose(&Command::LeaseRevoke { id: lease, only_in: None }).await;
         }
@@ -206,23 +206,24 @@ impl Member {
     /// `None` if the token is not published yet.
     ///
     /// The secret is derived from the board's key, so it need not be stored, and using it needs no leader.
-    pub fn own_access(&self) -> Option<String> {
+    pub fn own_access(self) -> Option<String> {
         let credential = self.own_credential()?;
         self.rights(&credential)?;
         let Credential { name, secret } = credential;
-        let (hosts, pin) = (self.client_hosts().join(","), self.fingerprint(BoardTls::https_pin).ok()?);
+        let (hosts, pin) =
+            (self.client_hosts().join(","), self.member.joining().fingerprint(BoardTls::https_pin).ok()?);
         Some(format!("https://{hosts}/access/{name}#{secret}.{pin}"))
     }
 
-    fn own_credential(&self) -> Option<Credential> {
+    fn own_credential(self) -> Option<Credential> {
         let trust = self.engine.trust.borrow();
         let secret = Secret(trust.as_ref()?.secret(b"access to the other boards"));
-        Some(Credential { name: format!("{BOARD}{}", self.id()), secret })
+        Some(Credential { name: format!("{BOARD}{}", self.member.id()), secret })
     }
 
     /// Revokes access tokens that have expired by the wall clock. Their leases last longer if the boards were powered
     /// off in between.
-    async fn end_old_accesses(&self) {
+    async fn end_old_accesses(self) {
         let over = self.engine.look(|core| {
             let known = core
                 .accesses
@@ -240,7 +241,7 @@ impl Member {
 
     /// Checkpoints the remaining lifetimes of access tokens before the leader stops. Boards without a clock resume
     /// counting from the checkpoint.
-    pub(crate) async fn record_accesses(&self) {
+    pub(crate) async fn record_accesses(self) {
         let left = self.engine.look(|core| {
             let now = core.leases.now();
             let leases =
@@ -262,8 +263,8 @@ impl Member {
 
     /// Background task that publishes this board's own access token to the other boards. It does so once a client token
     /// exists, and again when this board's HTTPS key changes.
-    pub(crate) async fn tell_own_access<T>(&self) -> T {
-        let me = self.id();
+    pub(crate) async fn tell_own_access<T>(self) -> T {
+        let me = self.member.id();
         loop {
             let is_old = |core: &Core| {
                 let is_known = self.own_credential().is_none_or(|own| core.rights(&own).is_some());
@@ -276,7 +277,8 @@ impl Member {
                 let value = Value::new(&access, self.engine.identity.cluster);
                 let value = value.of_board(&self.engine.https_key.borrow());
                 let key = format!("{ACCESSES}{}", own.name);
-                let told = self.change(Vec::new(), vec![put(key, value.encode(), LeaseId::NONE)]).await;
+                let told =
+                    self.member.change(Vec::new(), vec![put(key, value.encode(), LeaseId::NONE)]).await;
                 if let Err(error) = told {
                     log::debug!("the other boards do not know this board's access yet: {error}");
                 }
@@ -286,7 +288,7 @@ impl Member {
     }
 
     /// Background task that revokes expired access tokens.
-    pub(crate) async fn watch_accesses<T>(&self) -> T {
+    pub(crate) async fn watch_accesses<T>(self) -> T {
         loop {
             self.until_accessible(true).await;
             self.end_old_accesses().await;
@@ -295,7 +297,7 @@ impl Member {
     }
 
     /// Returns the hash of each board's HTTPS key in hexadecimal. Omits boards whose key is unknown.
-    pub fn https_keys(&self) -> BTreeMap<NodeId, String> {
+    pub fn https_keys(self) -> BTreeMap<NodeId, String> {
         self.engine.look(|core| {
             let members = core.membership().members();
             let keys = members.map(|id| (id, core.accesses.https_key(id).to_owned()));
@@ -304,11 +306,10 @@ impl Member {
     }
 
     /// Returns the HTTPS addresses of this board, followed by those of other boards.
-    fn client_hosts(&self) -> Vec<String> {
+    fn client_hosts(self) -> Vec<String> {
         let port = self.engine.options.https.port;
         let own = addresses().into_iter().map(|address| format!("{}:{port}", as_host(address)));
-        let others = self.members_here().into_iter().filter(|info| info.id != self.id());
-        let others = others.flat_map(|info| info.client_urls);
+        let others = self.member.membership().others().flat_map(|info| info.client_urls);
         let others = others.filter_map(|url| Url::https_host(&url));
         let mut hosts = distinct(own.take(HOSTS_MAX / 2).chain(others));
         if hosts.is_empty() {

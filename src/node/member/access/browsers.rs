@@ -8,8 +8,8 @@
 //!   /_solder/access/~browser.phone      the hash of the secret; it has the rights and lifetime of the token `phone`
 //! ```
 //!
-//! Both are stored like access tokens. Older versions grant no rights to a name that starts with `~`, unless a member
-//! ID follows.
+//! Both are stored like access tokens. Early builds of 0.1.0 grant no rights to a name that starts with `~`, unless a
+//! member ID follows.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::{
     auth::{Access, BROWSER, Credential, Rights, Secret},
     member::{
         board::secret::draw,
-        engine::{accesses::Value, handle::Member},
+        engine::{accesses::Value, handle::AuthHandle},
         joining::invitations::InviteError,
         requests::own_keys::{compare, delete, put},
         threads::access_feed::ACCESSES,
@@ -44,16 +44,16 @@ pub(super) fn without_browser(access: &str) -> [TxnOp; 2] {
     [BROWSER, CODE].map(|kind| delete(KeyRange::single(key_of(kind, access).as_bytes())))
 }
 
-impl Member {
+impl AuthHandle<'_> {
     /// Returns the lease of an unused code. Revoke it when deleting the code, because clients would see a lease without
     /// keys.
-    pub(super) fn code_lease(&self, access: &str) -> LeaseId {
+    pub(super) fn code_lease(self, access: &str) -> LeaseId {
         let code = format!("{CODE}{access}");
         self.engine.look(|core| core.accesses.known().get(&code).map_or(LeaseId::NONE, |known| known.lease))
     }
 
     /// Creates a one-time code for an access token, and the operation that stores it.
-    pub(super) fn new_code(&self, access: &str, lease: LeaseId) -> (Credential, TxnOp) {
+    pub(super) fn new_code(self, access: &str, lease: LeaseId) -> (Credential, TxnOp) {
         let secret = Secret(draw());
         let value = self.value_of(&secret);
         let code = Credential { name: access.to_owned(), secret };
@@ -61,19 +61,19 @@ impl Member {
     }
 
     /// Builds the stored value for a code or browser secret. Its rights are a placeholder that is never used.
-    fn value_of(&self, secret: &Secret) -> Value {
+    fn value_of(self, secret: &Secret) -> Value {
         let access = Access { hash: secret.hash(), rights: Rights { read_only: true, ..Rights::default() } };
         Value::new(&access, self.engine.identity.cluster)
     }
 
     /// Waits until this board would accept a code that it has just stored.
-    pub(super) async fn code_noticed(&self, access: &str) {
+    pub(super) async fn code_noticed(self, access: &str) {
         let code = format!("{CODE}{access}");
         self.engine.until_within(NOTICED_WITHIN, |core| core.accesses.known().contains_key(&code)).await;
     }
 
     /// Exchanges a one-time code for a browser secret. Fails if the code is wrong, used or expired.
-    pub async fn open_browser(&self, code: &Credential) -> Result<Credential, InviteError> {
+    pub async fn open_browser(self, code: &Credential) -> Result<Credential, InviteError> {
         let access = &code.name;
         // Check locally first, so that a wrong code causes no write. The board that created a code knows it
         // immediately.
@@ -88,7 +88,7 @@ impl Member {
             compare(&key_of(CODE, access), CompareValue::Value(self.value_of(&code.secret).encode()));
         let [_, without_code] = without_browser(access);
         let browser = put(key_of(BROWSER, access), self.value_of(&secret).encode(), lease);
-        if !self.change(vec![is_unused], vec![without_code, browser]).await? {
+        if !self.member.change(vec![is_unused], vec![without_code, browser]).await? {
             return Err(spent(access));
         }
         self.end_lease(code_lease).await;

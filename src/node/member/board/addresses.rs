@@ -1,8 +1,6 @@
 //! Finds the addresses at which other hosts can reach this board: the source addresses of its packets to them. They
 //! come from the routing table, so no packets are sent. Also guesses URLs for other boards whose known addresses do not
 //! work.
-//!
-//! In this file, a "card" is a network interface.
 
 use std::{
     fs,

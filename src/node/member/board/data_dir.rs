@@ -90,7 +90,7 @@ struct Written {
     member_id: String,
     name: String,
     host_name: Option<String>,
-    /// Older versions ignore this field and the next, and drop them when they write this file.
+    /// Version 0.1 ignores this field and the next, and drops them when it writes this file.
     former_name: Option<String>,
     replaces: Option<String>,
     /// Absent in directories of 0.1.0.
@@ -99,7 +99,7 @@ struct Written {
     is_forced: Option<bool>,
     /// Absent where `Identity` has 0.
     founded_s: Option<u64>,
-    /// Each start as `number-mark`, in hexadecimal. Absent in directories from older versions.
+    /// Each start as `number-mark`, in hexadecimal. Absent in directories from early builds of 0.1.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     starts: Vec<String>,
 }
@@ -178,10 +178,7 @@ impl DataDir {
     }
 
     /// Reads the identity from `member.toml`. In an empty directory, writes and returns the result of `founder`.
-    pub(crate) fn identity(
-        &self,
-        founder: impl FnOnce() -> Identity,
-    ) -> Result<Identity, OpenError> {
+    pub(crate) fn identity(&self, founder: impl FnOnce() -> Identity) -> Result<Identity, OpenError> {
         let path = self.path.join(MEMBER);
         match fs::read_to_string(&path) {
             Ok(text) => {

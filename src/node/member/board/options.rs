@@ -174,6 +174,10 @@ impl Options {
         }
     }
 
+    pub(crate) fn wal(&self, cluster: ClusterId, member: NodeId) -> wal::Options {
+        wal::Options { segment_bytes: self.wal_segment_bytes, cluster, member, bugs: self.bugs }
+    }
+
     /// Heartbeat interval and election timeout.
     pub(crate) fn timeouts_ms(&self) -> (u32, u32) {
         let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX).max(1);

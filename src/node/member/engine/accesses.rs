@@ -14,7 +14,11 @@ use solder_base::{
     types::{Bytes, ClusterId, LeaseId, NodeId, from_hex, hex},
 };
 
-use super::{core::Core, handle::Member, https_ca::HttpsCa};
+use super::{
+    core::Core,
+    handle::{AuthHandle, Member},
+    https_ca::{HttpsCa, decode_hex},
+};
 use crate::{
     auth::{Access, BROWSER, Credential, Rights},
     member::threads::access_feed::StoredAccess,
@@ -73,10 +77,7 @@ impl Value {
     }
 
     fn access(&self) -> Option<Access> {
-        let digits = self.prefix.as_bytes().chunks(2);
-        let prefix: Option<Vec<u8>> =
-            digits.map(|pair| from_hex::<1>(str::from_utf8(pair).ok()?).map(|[byte]| byte)).collect();
-        let rights = Rights { read_only: self.read_only, prefix: prefix?.into() };
+        let rights = Rights { read_only: self.read_only, prefix: decode_hex(&self.prefix)?.into() };
         Some(Access { hash: from_hex(&self.hash)?, rights })
     }
 }
@@ -90,7 +91,7 @@ fn now_s() -> Option<u64> {
 pub(crate) const BOARD: &str = "~";
 
 /// The name prefix of key renewal requests, followed by the id of the member that must renew its key. The requests are
-/// stored among the access tokens because every member sees changes there immediately. Older versions skip these rows.
+/// stored among the access tokens because every member sees changes there immediately. Version 0.1 skips these rows.
 ///
 /// ```text
 ///   /_solder/access/~renew.8e9e05c52164694d      empty, or why that member has not renewed its key
@@ -199,29 +200,29 @@ impl Core {
     }
 }
 
-impl Member {
+impl AuthHandle<'_> {
     /// The rights of this credential, or `None` if it is wrong or no longer valid.
-    pub fn rights(&self, credential: &Credential) -> Option<Rights> {
+    pub fn rights(self, credential: &Credential) -> Option<Rights> {
         self.engine.look(|core| core.rights(credential).cloned())
     }
 
     /// Returns whether any client has an access token. The boards' own tokens do not count.
-    pub fn is_accessible(&self) -> bool {
+    pub(crate) fn is_accessible(self) -> bool {
         self.engine.look(|core| core.accesses.is_any())
     }
 
     /// Returns when the credential no longer has these rights. Cancel-safe.
-    pub async fn until_access_ends(&self, credential: &Credential, rights: &Rights) {
+    pub async fn until_access_ends(self, credential: &Credential, rights: &Rights) {
         self.until_accesses(|core| core.rights(credential) != Some(rights)).await;
     }
 
     /// Waits until `is_accessible` returns `is`.
-    pub async fn until_accessible(&self, is: bool) {
+    pub async fn until_accessible(self, is: bool) {
         self.until_accesses(|core| core.accesses.is_any() == is).await;
     }
 
-    pub(crate) async fn until_accesses(&self, holds: impl Fn(&Core) -> bool) {
-        let place = Place { member: self, number: Cell::new(None) };
+    pub(crate) async fn until_accesses(self, holds: impl Fn(&Core) -> bool) {
+        let place = Place { member: self.member, number: Cell::new(None) };
         poll_fn(|context| {
             self.engine.look(|core| {
                 if holds(core) {

@@ -71,26 +71,26 @@ pub(crate) fn told(options: &Options, is_accessible: bool) -> Vec<String> {
 pub(crate) async fn publish<T>(member: Member) -> T {
     let (mut before, mut told_before) = (None, None);
     loop {
-        let is_accessible = member.is_accessible();
+        let is_accessible = member.auth().is_accessible();
         let told = told(&member.engine.options, is_accessible);
         if !told.iter().any(|url| everywhere(url).is_some()) {
             told_before = Some(told.clone());
             member.engine.look(|core| core.publish_client_urls(told));
-            member.until_accessible(!is_accessible).await;
+            member.auth().until_accessible(!is_accessible).await;
             continue;
         }
         if told_before.replace(told.clone()).is_some_and(|before| before != told) {
             // The URLs to publish have changed, although the address has not.
             member.engine.look(|core| core.publish_client_urls(client_urls(&told)));
         }
-        let seen = member.own_address();
+        let seen = member.joining().own_address();
         // Require the same address in two consecutive checks, so that a briefly unplugged cable is ignored.
         if seen.is_some() && seen == before {
             let urls = published(&told, seen, address_of_neighbour());
             member.engine.look(|core| core.publish_client_urls(urls));
         }
         before = seen;
-        within(LOOK_EVERY, member.until_accessible(!is_accessible)).await;
+        within(LOOK_EVERY, member.auth().until_accessible(!is_accessible)).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! The engine: the main thread's event loop around `Core`. It feeds events to the replica and executes its effects.
 //!
 //! ```text
-//!   API ------ asked ---+                      +--> to_log    one batch, one wakeup
+//!   API ------ queue ---+                      +--> to_wal    one batch, one wakeup
 //!   threads -- inbox ---+--> Replica::handle --+--> to_store  one batch, one wakeup
 //!   clock ----- tick ---+                      +--> responses
 //! ```
@@ -224,10 +224,7 @@ impl Engine {
     }
 
     /// Calls `act` with the peer connections. Fails if there are none, for example because the member is stopping.
-    pub(crate) fn with_peers<T>(
-        &self,
-        act: impl FnOnce(&Peers) -> Result<T, String>,
-    ) -> Result<T, String> {
+    pub(crate) fn with_peers<T>(&self, act: impl FnOnce(&Peers) -> Result<T, String>) -> Result<T, String> {
         let peers = self.peers.borrow();
         act(peers.as_ref().ok_or("this member has no peers, or is stopping")?)
     }
@@ -323,11 +320,7 @@ impl Engine {
     }
 
     /// Like [Engine::until], but waits for at most `limit`. Returns whether the condition was met.
-    pub(crate) async fn until_within(
-        &self,
-        limit: Duration,
-        holds: impl FnMut(&mut Core) -> bool,
-    ) -> bool {
+    pub(crate) async fn until_within(&self, limit: Duration, holds: impl FnMut(&mut Core) -> bool) -> bool {
         within(limit, self.until(holds)).await.is_some()
     }
 

@@ -1,4 +1,7 @@
 //! `Member`, the handle to a running member, and the response types that requests share.
+//!
+//! `Member` itself has the KV and watch calls and the member's identity. Every other call belongs to a borrowed handle
+//! for one area, such as `member.auth()`. The higher layers implement the methods of these handles.
 
 use std::{cell::Cell, rc::Rc};
 
@@ -14,6 +17,85 @@ pub struct Member {
     /// The auth revision at which the client's writes through this handle were authorized. `None` for the cluster's
     /// internal handles.
     pub(crate) allowed_at: Cell<Option<u64>>,
+}
+
+impl Member {
+    pub fn auth(&self) -> AuthHandle<'_> {
+        AuthHandle { member: self, engine: &self.engine }
+    }
+
+    pub fn certificates(&self) -> CertificateHandle<'_> {
+        CertificateHandle { member: self, engine: &self.engine }
+    }
+
+    pub fn health(&self) -> HealthHandle<'_> {
+        HealthHandle { member: self, engine: &self.engine }
+    }
+
+    pub fn joining(&self) -> JoiningHandle<'_> {
+        JoiningHandle { member: self, engine: &self.engine }
+    }
+
+    pub fn lease_handle(&self) -> LeaseHandle<'_> {
+        LeaseHandle { member: self, engine: &self.engine }
+    }
+
+    pub fn maintenance(&self) -> MaintenanceHandle<'_> {
+        MaintenanceHandle { member: self, engine: &self.engine }
+    }
+
+    pub fn membership(&self) -> MembershipHandle<'_> {
+        MembershipHandle { member: self, engine: &self.engine }
+    }
+}
+
+/// Users, logins and access tokens.
+#[derive(Clone, Copy)]
+pub struct AuthHandle<'a> {
+    pub(crate) member: &'a Member,
+    pub(crate) engine: &'a Rc<Engine>,
+}
+
+/// This member's keys and certificates, and the cluster's CA.
+#[derive(Clone, Copy)]
+pub struct CertificateHandle<'a> {
+    pub(crate) member: &'a Member,
+    pub(crate) engine: &'a Rc<Engine>,
+}
+
+/// Metrics, and the conditions (problems) of this member and its cluster.
+#[derive(Clone, Copy)]
+pub struct HealthHandle<'a> {
+    pub(crate) member: &'a Member,
+    pub(crate) engine: &'a Rc<Engine>,
+}
+
+/// Invitations, and how boards found a cluster, join it, move and replace each other.
+#[derive(Clone, Copy)]
+pub struct JoiningHandle<'a> {
+    pub(crate) member: &'a Member,
+    pub(crate) engine: &'a Rc<Engine>,
+}
+
+/// Lease requests.
+#[derive(Clone, Copy)]
+pub struct LeaseHandle<'a> {
+    pub(crate) member: &'a Member,
+    pub(crate) engine: &'a Rc<Engine>,
+}
+
+/// Snapshots, defragmentation, alarms, hashes, status and leadership transfer.
+#[derive(Clone, Copy)]
+pub struct MaintenanceHandle<'a> {
+    pub(crate) member: &'a Member,
+    pub(crate) engine: &'a Rc<Engine>,
+}
+
+/// The list of members, changes to it, and the cluster settings.
+#[derive(Clone, Copy)]
+pub struct MembershipHandle<'a> {
+    pub(crate) member: &'a Member,
+    pub(crate) engine: &'a Rc<Engine>,
 }
 
 /// The header that every response carries.

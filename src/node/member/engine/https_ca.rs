@@ -37,9 +37,7 @@ impl HttpsCa {
             .find(|row| row.name == ROW)
             .and_then(|row| serde_json::from_slice::<Row>(&row.value).ok());
         let row = row.filter(|row| ours.contains(&row.cluster)).unwrap_or_default();
-        let digits = row.certificate.as_bytes().chunks(2);
-        let certificate: Option<Vec<u8>> =
-            digits.map(|pair| from_hex::<1>(str::from_utf8(pair).ok()?).map(|[byte]| byte)).collect();
+        let certificate = decode_hex(&row.certificate);
         let agreed = rows.iter().filter_map(|row| {
             Some((row.name.strip_prefix(ROW)?.strip_prefix('.')?.to_owned(), row.value.clone()))
         });
@@ -50,4 +48,9 @@ impl HttpsCa {
         let member = member.to_string();
         self.agreed.iter().any(|(id, wanted)| *id == member && wanted[..] == *self.row.wanted.as_bytes())
     }
+}
+
+/// Like `from_hex`, but for any length.
+pub(super) fn decode_hex(text: &str) -> Option<Vec<u8>> {
+    text.as_bytes().chunks(2).map(|pair| from_hex(str::from_utf8(pair).ok()?).map(|[byte]| byte)).collect()
 }

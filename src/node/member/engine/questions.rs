@@ -1,5 +1,8 @@
-//! Request/response messaging between members, outside Raft. A `Question` is a request, and a `Reply` is its response.
-//! This module queues incoming requests and matches responses to outgoing requests.
+//! RPCs between members, outside Raft, such as a lease renewal that a follower forwards to the leader. `Question` is
+//! the request message, and `Reply` is its response.
+//!
+//! Incoming requests are queued here, and `requests::leader_requests` serves them. Each outgoing request has an id,
+//! which its response repeats, so that the response reaches the waiting task.
 
 use std::{
     cell::RefCell,
@@ -29,15 +32,20 @@ const AGAIN_AFTER: Duration = Duration::from_millis(1000);
 /// Incoming requests that are waiting to be handled, and outgoing requests that are waiting for a response.
 #[derive(Default)]
 pub(crate) struct Questions {
+    /// The sender, the request id and the request.
     pub(crate) coming: VecDeque<(NodeId, u64, Question)>,
+    /// The number of incoming requests that are being served.
     pub(crate) at_work: usize,
+    /// Raised when a request is queued.
     pub(crate) arrived: Rc<Signal>,
+    /// Where to deliver each response, by request id.
     asked: HashMap<u64, Rc<Slot<Reply>>>,
     next: Option<u64>,
 }
 
 impl Questions {
-    /// Consumes the event if it is a request, or a response not numbered `UNASKED`. Returns whether it was consumed.
+    /// Consumes the event if it is a request or a response, and returns whether it did. Unsolicited replies, which have
+    /// the id `UNASKED`, are left for `Core`.
     pub(crate) fn takes(&mut self, event: &mut PeerEvent) -> bool {
         match event {
             PeerEvent::Received(PeerMessage::Question { from, number, question, .. }) => {
@@ -57,7 +65,7 @@ impl Questions {
         true
     }
 
-    /// Registers the slot for a response, and returns the request number.
+    /// Registers the slot for a response, and returns the request id.
     fn expect_reply(&mut self, slot: Rc<Slot<Reply>>) -> u64 {
         // Start at a random number, because a response to a request from before a restart may still arrive.
         let number = *self.next.get_or_insert_with(|| fastrand::u64(UNASKED + 1..));

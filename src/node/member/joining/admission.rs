@@ -23,7 +23,10 @@ use solder_base::{
 
 use super::tokens::{No, Role, unknown};
 use crate::{
-    member::engine::{event_loop::Engine, handle::Member},
+    member::engine::{
+        event_loop::Engine,
+        handle::{JoiningHandle, Member},
+    },
     peer::{BoardTls, JoinAnswer, JoinRequest, Known, LocalBoxFuture, MemberList, PeerUrl, Reception},
 };
 
@@ -46,9 +49,9 @@ impl Reception for Admissions {
         async move {
             loop {
                 let member = self.member()?;
-                match member.token(&token).await {
+                match member.joining().token(&token).await {
                     Ok(Some(kept)) => return kept.token.known().ok_or_else(|| unknown(&token)),
-                    Ok(None) if !member.begins_to_form() => return Err(unknown(&token)),
+                    Ok(None) if !member.joining().begins_to_form() => return Err(unknown(&token)),
                     Ok(None) => {}
                     Err(error) => log::debug!("cannot look up the token {token} now: {error}"),
                 }
@@ -62,7 +65,7 @@ impl Reception for Admissions {
         let token = token.to_owned();
         async move {
             match self.member() {
-                Ok(member) => member.admit(&token, &request).await,
+                Ok(member) => member.joining().admit(&token, &request).await,
                 Err(why) => JoinAnswer::Later { why },
             }
         }
@@ -77,8 +80,8 @@ impl Admissions {
     }
 }
 
-impl Member {
-    async fn admit(&self, token: &str, request: &JoinRequest) -> JoinAnswer {
+impl JoiningHandle<'_> {
+    async fn admit(self, token: &str, request: &JoinRequest) -> JoinAnswer {
         if !self.engine.has_ca_key() {
             return self.elsewhere();
         }
@@ -93,8 +96,8 @@ impl Member {
     }
 
     /// Redirects the board to the voters, because only they have the CA key.
-    fn elsewhere(&self) -> JoinAnswer {
-        let infos = self.members_here().into_iter().filter(|info| !info.is_learner && info.id != self.id());
+    fn elsewhere(self) -> JoinAnswer {
+        let infos = self.member.membership().others().filter(|info| !info.is_learner);
         let urls: Vec<String> = infos.flat_map(|info| info.peer_urls).collect();
         if urls.is_empty() {
             JoinAnswer::Later { why: "this member cannot make certificates yet".into() }
@@ -104,10 +107,10 @@ impl Member {
     }
 
     /// Admits the board, and returns its new id and name.
-    async fn take_in(&self, token: &str, request: &JoinRequest) -> Result<(NodeId, String), No> {
+    async fn take_in(self, token: &str, request: &JoinRequest) -> Result<(NodeId, String), No> {
         check(request).map_err(No::Refused)?;
         let key = Bytes::from(&sha256(&request.public_key));
-        self.read_barrier().await?;
+        self.member.read_barrier().await?;
         if let Some((id, row)) = self.known_by_key(&key) {
             return if row.has_served() {
                 Err(No::Refused(format!(
@@ -120,7 +123,7 @@ impl Member {
             };
         }
         // A version that does not support the cluster's log entries would fail as a member.
-        let level = self.cluster_level();
+        let level = self.member.membership().cluster_level();
         if request.level < level {
             return Err(No::Refused(format!(
                 "the cluster uses feature level {level}, and this board's build supports levels up to {}: install the newer \
@@ -133,10 +136,13 @@ impl Member {
             return Err(No::Refused(taken(request)));
         }
         // Check this before counting a use of the token, so that a rejected board does not consume one.
-        if self.engine.look(|core| core.membership().learners.len()) >= self.learners_max() {
+        if self.engine.look(|core| core.membership().learners.len())
+            >= self.member.membership().learners_max()
+        {
             return Err(Error::TooManyLearners.into());
         }
-        let (role, id) = self.use_token(token, &hex(&key), self.new_id(&request.peer_urls)).await?;
+        let (role, id) =
+            self.use_token(token, &hex(&key), self.member.membership().new_id(&request.peer_urls)).await?;
         if self.engine.look(|core| core.membership().removed.contains(&id)) {
             return Err(No::Refused(format!(
                 "this board joined as member {id}, which was removed: to join again it needs a new key; clear the whole data \
@@ -148,10 +154,10 @@ impl Member {
             key: key.clone(),
             board: request.board.clone(),
             is_replica: role == Role::Replica,
-            since_s: self.since_s(),
+            since_s: self.member.membership().since_s(),
             ..MemberRow::default()
         };
-        self.settled().await?;
+        self.member.membership().settled().await?;
         let entered = self.enter(id, row, request).await;
         if let Err(No::Refused(_)) = &entered
             && let Err(error) = self.give_back(token, &hex(&key), id).await
@@ -165,13 +171,14 @@ impl Member {
 
     /// Adds the board under the first candidate name that the leader accepts. The leader also knows the names of boards
     /// that are joining concurrently.
-    async fn enter(&self, id: NodeId, row: MemberRow, request: &JoinRequest) -> Result<String, No> {
+    async fn enter(self, id: NodeId, row: MemberRow, request: &JoinRequest) -> Result<String, No> {
         for name in names(request, &row.key) {
             if self.is_taken(&name, request) {
                 continue;
             }
             let row = MemberRow { name: name.clone(), ..row.clone() };
-            match self.change_members(MembershipChange::AddLearner(id), row.encode()).await {
+            let change = MembershipChange::AddLearner(id);
+            match self.member.membership().change_members(change, row.encode()).await {
                 Err(Error::NameTaken) => {}
                 changed => return changed.map(|()| name).map_err(No::from),
             }
@@ -179,7 +186,7 @@ impl Member {
         Err(No::Refused(taken(request)))
     }
 
-    fn known_by_key(&self, key: &Bytes) -> Option<(NodeId, MemberRow)> {
+    fn known_by_key(self, key: &Bytes) -> Option<(NodeId, MemberRow)> {
         self.engine.look(|core| {
             let mut rows =
                 core.membership().members().filter_map(|id| Some((id, core.member_table.newest(id)?)));
@@ -189,9 +196,9 @@ impl Member {
 
     /// Whether a member has this name. A board that lost its data may reuse the name of its own former member, if that
     /// member is unreachable.
-    fn is_taken(&self, name: &str, request: &JoinRequest) -> bool {
+    fn is_taken(self, name: &str, request: &JoinRequest) -> bool {
         let reached = self.engine.reached();
-        let me = self.id();
+        let me = self.member.id();
         self.engine.look(|core| {
             core.membership().members().any(|id| {
                 core.member_table.newest(id).is_some_and(|row| {
@@ -204,7 +211,7 @@ impl Member {
 
     /// Signs the board's certificate and builds the response. Signing is slow on a small board and reads keys from
     /// disk, so it runs on another thread.
-    async fn welcome(&self, member: NodeId, name: String, request: &JoinRequest) -> JoinAnswer {
+    async fn welcome(self, member: NodeId, name: String, request: &JoinRequest) -> JoinAnswer {
         let (dir, public_key) = (self.engine.tls_dir(), request.public_key.clone());
         let made = smol::unblock(move || {
             let tls = BoardTls::open(&dir).map_err(No::Later)?;
@@ -224,7 +231,7 @@ impl Member {
         }
     }
 
-    fn member_list(&self) -> MemberList {
+    fn member_list(self) -> MemberList {
         let identity = &self.engine.identity;
         self.engine.look(|core| MemberList {
             cluster: identity.cluster,

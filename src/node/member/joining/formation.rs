@@ -16,7 +16,10 @@ use solder_base::{
 use super::tokens::Token;
 use crate::member::{
     board::options::Formation,
-    engine::{core::Core, handle::Member},
+    engine::{
+        core::Core,
+        handle::{JoiningHandle, Member},
+    },
 };
 
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -33,9 +36,9 @@ const SILENT_FOR: Duration = Duration::from_secs(1);
 /// The ids of discovery tokens are longer than those of invitations.
 const DISCOVERY_ID_BYTES: usize = 32;
 
-impl Member {
+impl JoiningHandle<'_> {
     /// Stores the token and the cluster size, retrying until other boards can join. Does nothing if they already can.
-    pub async fn begin_forming(&self, formation: &Formation, secret: [u8; 16]) {
+    pub async fn begin_forming(self, formation: &Formation, secret: [u8; 16]) {
         loop {
             match self.try_to_form(formation, secret).await {
                 Ok(()) => return,
@@ -46,12 +49,12 @@ impl Member {
     }
 
     /// Whether founding has begun but the token is not stored yet, so that no board can join.
-    pub(super) fn begins_to_form(&self) -> bool {
+    pub(super) fn begins_to_form(self) -> bool {
         self.engine.look(|core| core.member_table.cluster.forming) == ClusterRow::FORMING_BEGINS
     }
 
-    async fn try_to_form(&self, formation: &Formation, secret: [u8; 16]) -> Result<(), Error> {
-        self.read_barrier().await?;
+    async fn try_to_form(self, formation: &Formation, secret: [u8; 16]) -> Result<(), Error> {
+        self.member.read_barrier().await?;
         if !self.begins_to_form() {
             return Ok(());
         }
@@ -68,20 +71,20 @@ impl Member {
 
     /// Returns the number of missing boards and the expected total. Returns `None` if this member is not the leader or
     /// no board is missing.
-    fn waits_for(&self) -> Option<(u32, u32)> {
+    fn waits_for(self) -> Option<(u32, u32)> {
         let waits = |core: &mut Core| core.awaited_boards().filter(|_| core.is_leader());
         self.engine.look(waits).filter(|_| !self.begins_to_form())
     }
 
-    fn is_formed(&self) -> bool {
+    fn is_formed(self) -> bool {
         self.engine.look(|core| core.knows_cluster() && core.awaited_boards().is_none())
     }
 
     /// Renews the leases of discovery tokens. This writes no Raft entry unless the leader has changed.
-    async fn keep_discovery_tokens(&self) -> Result<(), Error> {
+    async fn keep_discovery_tokens(self) -> Result<(), Error> {
         for kept in self.tokens().await? {
             if kept.id.len() == DISCOVERY_ID_BYTES && !kept.lease.is_none() {
-                self.keep_alive(kept.lease).await?;
+                self.member.lease_handle().keep_alive(kept.lease).await?;
             }
         }
         Ok(())
@@ -89,13 +92,13 @@ impl Member {
 
     /// Lets the operator found the cluster with fewer boards than planned. Boards that have already joined remain
     /// members.
-    pub(crate) async fn form_with(&self, size: u32) -> Result<(), Error> {
+    pub(crate) async fn form_with(self, size: u32) -> Result<(), Error> {
         let awaited = self.engine.look(|core| core.awaited_boards()).filter(|_| !self.begins_to_form());
         let Some((_, most)) = awaited else { return Err(Error::Founded) };
         if !(1..=most).contains(&size) {
             return Err(Error::OutOfRange { name: "size", given: size, least: 1, most });
         }
-        self.propose(Command::Autopilot(forming(size))).await.map(drop)
+        self.member.propose(Command::Autopilot(forming(size))).await.map(drop)
     }
 }
 
@@ -104,9 +107,9 @@ pub(crate) async fn wait_for_boards<T>(member: Member) -> T {
     let ttl = Duration::from_secs(member.engine.options.founding_ttl_s.unsigned_abs());
     let (begun, mut reminder) = (Instant::now(), Reminder::after(SILENT_FOR));
     let mut kept_at = None::<Instant>;
-    while !member.is_formed() {
+    while !member.joining().is_formed() {
         Timer::after(LOOK_EVERY.min(ttl / 4)).await;
-        let Some((missing, size)) = member.waits_for() else { continue };
+        let Some((missing, size)) = member.joining().waits_for() else { continue };
         if reminder.is_due(missing, begun.elapsed()) {
             log::warn!(
                 "waiting for {missing} more of {size} boards; until then writes are not accepted: start the missing boards, or \
@@ -117,7 +120,7 @@ pub(crate) async fn wait_for_boards<T>(member: Member) -> T {
         }
         if kept_at.is_none_or(|at| at.elapsed() >= KEEP_EVERY.min(ttl / 4)) {
             kept_at = Some(Instant::now());
-            if let Err(error) = member.keep_discovery_tokens().await {
+            if let Err(error) = member.joining().keep_discovery_tokens().await {
                 log::debug!("the token of this cluster was not renewed: {error}");
             }
         }

@@ -20,7 +20,7 @@ use crate::{
             options::Reach,
             secret::draw,
         },
-        engine::{core::autopilot, handle::Member},
+        engine::{core::autopilot, handle::JoiningHandle},
     },
     peer::{BoardTls, PeerListener, PeerUrl, Tls},
 };
@@ -72,9 +72,9 @@ pub enum InviteError {
     Failed(Error),
 }
 
-impl Member {
+impl JoiningHandle<'_> {
     /// Makes a URL by which boards can join.
-    pub async fn invite(&self, wanted: Invitation) -> Result<Invited, InviteError> {
+    pub async fn invite(self, wanted: Invitation) -> Result<Invited, InviteError> {
         self.open_to_others().await?;
         self.check_signer().await?;
         if self.tokens().await?.len() >= TOKENS_MAX {
@@ -96,7 +96,7 @@ impl Member {
     }
 
     /// Grants a lease and returns it with the granted TTL. A `ttl_s` of 0 means no expiry, and no lease is granted.
-    pub(crate) async fn lease_of(&self, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
+    pub(crate) async fn lease_of(self, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
         if ttl_s == 0 {
             return Ok((LeaseId::NONE, 0));
         }
@@ -108,12 +108,12 @@ impl Member {
         Ok((lease, ttl_s))
     }
 
-    pub async fn invitations(&self) -> Result<Vec<Invitee>, Error> {
+    pub async fn invitations(self) -> Result<Vec<Invitee>, Error> {
         let mut invitees = Vec::new();
         for kept in self.tokens().await? {
             let left_s = match kept.lease {
                 LeaseId::NONE => None,
-                lease => Some(self.time_to_live(lease, false).await?.map_or(0, |left| left.ttl_s)),
+                lease => Some(self.member.lease_handle().remaining_s(lease).await?),
             };
             let Token { role, uses, used, .. } = kept.token;
             invitees.push(Invitee { id: kept.id, role, uses, used, left_s });
@@ -122,13 +122,13 @@ impl Member {
     }
 
     /// Makes sure that some voter can sign certificates: otherwise no board could join by the URL.
-    async fn check_signer(&self) -> Result<(), InviteError> {
+    async fn check_signer(self) -> Result<(), InviteError> {
         if self.engine.has_ca_key() {
             return Ok(());
         }
         let asking = async {
-            if self.lacks_ca_key() {
-                self.fetch_ca_key(None).await
+            if self.member.certificates().lacks_ca_key() {
+                self.member.certificates().fetch_ca_key(None).await
             } else {
                 self.ask_for_own_certificate().await
             }
@@ -144,20 +144,20 @@ impl Member {
 
     /// Checks that a voter can sign, by requesting a certificate and discarding it. Learners do this because they never
     /// receive the CA key.
-    async fn ask_for_own_certificate(&self) -> Result<(), String> {
+    async fn ask_for_own_certificate(self) -> Result<(), String> {
         let key = self.engine.trust.borrow().as_ref().map(BoardTls::public_key);
         let key = key.ok_or("this board has no keys")?;
         self.engine.with_peers(|peers| Ok(peers.ask_certificate(key)))?.await.map(drop)
     }
 
     /// Returns the hosts for the URL: this board first, then the voters, which can admit boards without a redirect.
-    fn hosts(&self) -> Vec<String> {
-        let mut infos = self.members_here();
-        infos.sort_by_key(|info| (info.id != self.id(), info.is_learner));
+    fn hosts(self) -> Vec<String> {
+        let mut infos = self.member.membership().members_here();
+        infos.sort_by_key(|info| (info.id != self.member.id(), info.is_learner));
         let is_alone = infos.len() == 1;
         let mut hosts = Vec::new();
         for info in infos {
-            let urls = if info.id == self.id() {
+            let urls = if info.id == self.member.id() {
                 self.urls_now(info.peer_urls, is_alone)
             } else {
                 info.peer_urls.into_iter().take(1).collect()
@@ -172,7 +172,7 @@ impl Member {
 
     /// Returns this board's current URLs, which may be newer than those in the member table. A standalone board lists
     /// all its addresses, because it cannot know which network the other boards will be on.
-    fn urls_now(&self, known: Vec<String>, is_alone: bool) -> Vec<String> {
+    fn urls_now(self, known: Vec<String>, is_alone: bool) -> Vec<String> {
         let settled = |reach: &Reach| reach.is_settled() || known.iter().any(|url| has_name(url));
         let Some(reach) = self.engine.options.reach.as_ref().filter(|reach| !settled(reach)) else {
             return known;
@@ -186,17 +186,14 @@ impl Member {
     }
 
     /// Returns the fingerprint of the CA that members (`BoardTls::pin`) or clients (`BoardTls::https_pin`) trust.
-    pub(crate) fn fingerprint(
-        &self,
-        of: fn(&BoardTls) -> Option<Bytes>,
-    ) -> Result<String, InviteError> {
+    pub(crate) fn fingerprint(self, of: fn(&BoardTls) -> Option<Bytes>) -> Result<String, InviteError> {
         let pin = self.engine.trust.borrow().as_ref().and_then(of);
         pin.map(hex).ok_or_else(|| InviteError::Refused("this board has no CA certificate".into()))
     }
 
     /// Makes this board joinable if it is not yet. Only one task does this at a time, and it finishes even if the
     /// client disconnects.
-    pub(crate) async fn open_to_others(&self) -> Result<(), InviteError> {
+    pub(crate) async fn open_to_others(self) -> Result<(), InviteError> {
         let place = self.engine.opening.lock_arc().await;
         let address = self.own_urls()?;
         // After startup, wait until the cluster's feature level is known. The level does not rise while members run
@@ -208,7 +205,7 @@ impl Member {
             self.check_alone()?;
             self.make_trust(place).await?;
         }
-        let me = self.id();
+        let me = self.member.id();
         let (row, cluster) =
             self.engine.look(|core| (core.member_table.row(me).cloned(), core.member_table.cluster.clone()));
         let row = row.unwrap_or_default();
@@ -233,7 +230,7 @@ impl Member {
 
     /// Checks that this board may create a CA. A cluster set up with `--initial-cluster` may not: its members
     /// authenticate each other in another way, or not at all.
-    fn check_alone(&self) -> Result<(), InviteError> {
+    fn check_alone(self) -> Result<(), InviteError> {
         let alone = self.engine.look(|core| core.membership().members().count() == 1);
         let refused = |why: &str| Err(InviteError::Refused(why.into()));
         if !alone {
@@ -251,7 +248,7 @@ impl Member {
         Ok(())
     }
 
-    fn reach(&self) -> Result<Reach, InviteError> {
+    fn reach(self) -> Result<Reach, InviteError> {
         let reach = self.engine.options.reach.clone();
         reach.ok_or_else(|| {
             InviteError::Refused("this board uses the certificates of --peer-cert-file".into())
@@ -261,7 +258,7 @@ impl Member {
     /// Binds the peer listeners, then creates the keys and the CA. The next start acts on the keys on disk, so they
     /// must not exist if binding fails. The lock `place` is held until the keys are on disk, even if this future is
     /// dropped.
-    async fn make_trust(&self, place: MutexGuardArc<()>) -> Result<(), InviteError> {
+    async fn make_trust(self, place: MutexGuardArc<()>) -> Result<(), InviteError> {
         let refused = InviteError::Refused;
         let listeners = self.rebind().await?;
         let dir = self.engine.tls_dir();
@@ -288,7 +285,7 @@ impl Member {
 
     /// Replaces the peer listeners. The old listener may hold the port, so it is closed first. That is safe because a
     /// standalone board has no peers.
-    async fn rebind(&self) -> Result<Vec<PeerListener>, InviteError> {
+    async fn rebind(self) -> Result<Vec<PeerListener>, InviteError> {
         let refused = InviteError::Refused;
         let reach = self.reach()?;
         let bind = |urls: &[PeerUrl]| urls.iter().map(PeerListener::bind).collect::<Result<Vec<_>, _>>();
@@ -303,7 +300,7 @@ impl Member {
     }
 
     /// Returns the peer URLs that this member will advertise.
-    fn own_urls(&self) -> Result<Vec<String>, InviteError> {
+    fn own_urls(self) -> Result<Vec<String>, InviteError> {
         // If the board has no keys and cannot create any, report that error first.
         if self.engine.trust.borrow().is_none() {
             self.check_alone()?;

@@ -35,7 +35,7 @@ use crate::{
             },
             options::Reach,
         },
-        engine::handle::Member,
+        engine::handle::{JoiningHandle, Member},
     },
     peer::{Asker, MemberList, PeerUrl, Tls},
 };
@@ -72,14 +72,14 @@ pub(crate) async fn publish_addresses<T>(member: Member) -> T {
     loop {
         Timer::after(LOOK_EVERY).await;
         let Some(reach) = member.engine.options.reach.clone() else { continue };
-        if !member.is_joined() {
+        if !member.joining().is_joined() {
             continue;
         }
-        if member.has_leader() {
+        if member.health().has_leader() {
             silence = None;
-            member.tell_if_moved(&reach, &mut was).await;
+            member.joining().tell_if_moved(&reach, &mut was).await;
         } else {
-            member.look_around(&reach, silence.get_or_insert_with(Silence::begins)).await;
+            member.joining().look_around(&reach, silence.get_or_insert_with(Silence::begins)).await;
         }
     }
 }
@@ -90,15 +90,15 @@ impl Silence {
     }
 }
 
-impl Member {
+impl JoiningHandle<'_> {
     /// Do its peers know this member by its key?
-    fn is_joined(&self) -> bool {
+    fn is_joined(self) -> bool {
         self.engine.trust.borrow().as_ref().is_some_and(|tls| tls.has_certificate())
     }
 
     /// Publishes this board's URLs if they have changed. `was` holds the URLs from the previous check.
-    async fn tell_if_moved(&self, reach: &Reach, was: &mut Option<Vec<String>>) {
-        let me = self.id();
+    async fn tell_if_moved(self, reach: &Reach, was: &mut Option<Vec<String>>) {
+        let me = self.member.id();
         let Some(address) = self.own_address() else { return };
         if reach.is_settled() {
             return;
@@ -124,9 +124,8 @@ impl Member {
     }
 
     /// This board's address as another member sees it.
-    pub(crate) fn own_address(&self) -> Option<IpAddr> {
-        let me = self.id();
-        let others = self.members_here().into_iter().filter(|info| info.id != me);
+    pub(crate) fn own_address(self) -> Option<IpAddr> {
+        let others = self.member.membership().others();
         let hosts = others.flat_map(|info| info.peer_urls).filter_map(|url| PeerUrl::parse(&url).ok());
         let addresses = hosts.filter_map(|url| url.host.parse::<IpAddr>().ok());
         // The route to a member's old address may leave the local network. The source address is the same for all such
@@ -135,13 +134,13 @@ impl Member {
         seen.or_else(address_outward)
     }
 
-    async fn look_around(&self, reach: &Reach, silence: &mut Silence) {
+    async fn look_around(self, reach: &Reach, silence: &mut Silence) {
         if silence.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_EVERY) {
             silence.searched_at = Some(Instant::now());
             self.search(reach).await;
         }
         let (is_blank, waited) = (self.is_blank(), silence.since.elapsed());
-        if !self.has_leader() && silence.reminder.is_due(is_blank, waited) {
+        if !self.member.health().has_leader() && silence.reminder.is_due(is_blank, waited) {
             let places = self.candidates(reach).into_iter().take(PLACES_TOLD);
             let places: Vec<String> = places.map(|url| url.to_string()).collect();
             log::warn!(
@@ -159,12 +158,12 @@ impl Member {
     }
 
     /// Whether this board has joined but does not know any other member yet.
-    fn is_blank(&self) -> bool {
+    fn is_blank(self) -> bool {
         self.engine.look(|core| core.membership().is_blank())
     }
 
     /// Asks all candidate hosts for their member ID, and uses the addresses of the members that it finds.
-    async fn search(&self, reach: &Reach) {
+    async fn search(self, reach: &Reach) {
         let asker = match Asker::new(Some(Tls::Board(self.engine.tls_dir())), std::time::SystemTime::now) {
             Ok(asker) => asker,
             Err(why) => return log::warn!("cannot search for members: {why}"),
@@ -182,7 +181,7 @@ impl Member {
 
     /// Resolves a host name and queries its addresses. A `.local` name is also resolved by mDNS, because the system
     /// resolver may depend on an unreachable DNS server.
-    async fn ask_host(&self, asker: &Asker, url: PeerUrl) {
+    async fn ask_host(self, asker: &Asker, url: PeerUrl) {
         let by_system = async {
             match asker.look_up(&url).await {
                 Ok(found) => self.ask_all(asker, found.into_iter().map(PeerUrl::at).collect()).await,
@@ -200,10 +199,10 @@ impl Member {
         zip(by_system, by_mdns).await;
     }
 
-    async fn ask_all(&self, asker: &Asker, places: Vec<PeerUrl>) {
-        let me = self.id();
+    async fn ask_all(self, asker: &Asker, places: Vec<PeerUrl>) {
+        let me = self.member.id();
         for url in places {
-            if self.has_leader() {
+            if self.member.health().has_leader() {
                 return;
             }
             match asker.ask(std::slice::from_ref(&url), ANSWER_MAX).await {
@@ -225,7 +224,7 @@ impl Member {
         }
     }
 
-    fn heard_of(&self, id: NodeId, url: PeerUrl) {
+    fn heard_of(self, id: NodeId, url: PeerUrl) {
         let is_news = self.engine.look(|core| core.heard_of(id, url.clone()));
         if is_news {
             log::info!("member {id} was found at {url}");
@@ -233,7 +232,7 @@ impl Member {
         }
     }
 
-    fn heard_of_all(&self, told: MemberList, url: PeerUrl) {
+    fn heard_of_all(self, told: MemberList, url: PeerUrl) {
         let by = told.member;
         if self.engine.look(|core| core.heard_of_all(told, url.clone())) {
             log::info!("member {by} was found at {url} and has sent the list of members: connecting to them");
@@ -244,12 +243,11 @@ impl Member {
     /// Returns the hosts of the join URL, the members' old URLs (this board may be the one that moved), and the
     /// members' names. A member's name is its host name unless the operator chose another. Voters come before learners,
     /// because one of them is the leader.
-    fn candidates(&self, reach: &Reach) -> Vec<PeerUrl> {
+    fn candidates(self, reach: &Reach) -> Vec<PeerUrl> {
         let mut found = reach.hints.clone();
-        let me = self.id();
-        let mut infos = self.members_here();
+        let mut infos: Vec<_> = self.member.membership().others().collect();
         infos.sort_by_key(|info| info.is_learner);
-        for info in infos.into_iter().filter(|info| info.id != me) {
+        for info in infos {
             let urls = || info.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok());
             let port = urls().map(|url| url.port).next().unwrap_or(reach.port());
             found.extend(urls());

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! - Removing an unreachable member never costs the quorum. Only the leader knows whether a member is reachable. The
-//!   new board asks it with an ordinary client request, so the other members may run older versions.
+//!   new board asks it with an ordinary client request, so the other members may run version 0.1.
 //! - `member.toml` records the pending replacement from the first start until one of these outcomes. So the power may
 //!   fail at any point, and the setting has no effect on a member that already has data.
 
@@ -24,7 +24,7 @@ use solder_base::{
 use solder_client::rpc::conditions::NOT_REPLACED;
 use solder_core::autopilot::{Contact, span};
 
-use crate::member::engine::handle::Member;
+use crate::member::engine::handle::JoiningHandle;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -51,18 +51,18 @@ enum Step {
     KeepName(String),
 }
 
-impl Member {
+impl JoiningHandle<'_> {
     /// Returns the name of the member to replace, while the replacement is pending.
-    pub fn replaces(&self) -> Option<String> {
+    pub fn replaces(self) -> Option<String> {
         self.engine.written(|identity| identity.replaces.clone())
     }
 
     /// Runs a pending replacement until it succeeds or is abandoned. Returns immediately if none is pending. Calls
     /// `says` with a description of what the board is waiting for.
-    pub async fn replace(&self, says: impl Fn(&str)) {
+    pub async fn replace(self, says: impl Fn(&str)) {
         let mut seen = Seen::new(Contact::Awaited);
         if let Some(name) = self.replaces() {
-            log::info!("this board has joined as {}, to take the place of {name}", self.name());
+            log::info!("this board has joined as {}, to take the place of {name}", self.member.name());
         }
         while let Some(name) = self.replaces() {
             match self.next_step(&name, &mut seen).await {
@@ -77,22 +77,23 @@ impl Member {
         }
     }
 
-    async fn wait(&self, says: impl Fn(&str), why: &str) {
+    async fn wait(self, says: impl Fn(&str), why: &str) {
         says(why);
         Timer::after(LOOK_EVERY).await;
     }
 
     /// Decides the next step, and removes the old member if it has been unreachable for long enough.
-    async fn next_step(&self, name: &str, seen: &mut Seen) -> Result<Step, Error> {
-        let members = self.members(true).await?;
-        let Some(other) = members.iter().find(|member| member.name == name && member.id != self.id()) else {
-            return Ok(Step::TakeName { was_free: self.name() == name });
+    async fn next_step(self, name: &str, seen: &mut Seen) -> Result<Step, Error> {
+        let members = self.member.membership().members(true).await?;
+        let Some(other) = members.iter().find(|member| member.name == name && member.id != self.member.id())
+        else {
+            return Ok(Step::TakeName { was_free: self.member.name() == name });
         };
         if self.is_same_board(other.id) {
             // The other member is this board from before it lost its data. Autopilot removes it.
             return Ok(Step::TakeName { was_free: false });
         }
-        let roles = self.roles().await?;
+        let roles = self.member.membership().roles().await?;
         if roles.is_empty() {
             return Ok(Step::KeepName(
                 "the operators of this cluster choose its voters, and remove members".to_owned(),
@@ -108,7 +109,7 @@ impl Member {
         Ok(match seen.contact {
             Contact::Lost if time >= away_min => {
                 let id = other.id;
-                self.member_remove(id).await?;
+                self.member.membership().member_remove(id).await?;
                 log::info!("{name}, member {id}, was removed: this board takes its place and name");
                 Step::TakeName { was_free: false }
             }
@@ -128,7 +129,7 @@ impl Member {
         })
     }
 
-    fn is_same_board(&self, id: NodeId) -> bool {
+    fn is_same_board(self, id: NodeId) -> bool {
         self.engine.look(|core| {
             let board =
                 |id| core.member_table.row(id).map(|row| &row.board).filter(|board| !board.is_empty());
@@ -136,7 +137,7 @@ impl Member {
         })
     }
 
-    async fn take_name(&self, name: &str, was_free: bool) {
+    async fn take_name(self, name: &str, was_free: bool) {
         let written = self.engine.rewrite(|identity| {
             // The operator chose this name, so it no longer follows the host name.
             (identity.name, identity.host_name, identity.replaces) = (name.to_owned(), None, None);
@@ -148,7 +149,7 @@ impl Member {
             let details = format!(
                 "no member was called {name}, so --replace has replaced none: this board has that name now"
             );
-            self.warn(NOT_REPLACED.with(details, ""));
+            self.member.health().warn(NOT_REPLACED.with(details, ""));
         }
         self.engine.look(|core| core.publish_name(name.to_owned()));
         let is_known = self.engine.until(|core| core.own_row().is_some_and(|row| row.name == name));
@@ -156,16 +157,18 @@ impl Member {
         within(self.engine.request_timeout(), is_known).await;
     }
 
-    fn keep_name(&self, name: &str, why: &str) {
+    fn keep_name(self, name: &str, why: &str) {
         if let Err(error) = self.engine.rewrite(|identity| identity.replaces = None) {
             log::warn!("this board tries again to replace {name} at its next start: {error}");
         }
-        let details =
-            format!("{name} is not replaced: {why}. This board has joined beside it, as {}", self.name());
+        let details = format!(
+            "{name} is not replaced: {why}. This board has joined beside it, as {}",
+            self.member.name()
+        );
         let fix = format!(
             "to replace it anyway, stop {name}, run `solder member remove {name}`, and start this board with --name={name}"
         );
-        self.warn(NOT_REPLACED.with(details, fix));
+        self.member.health().warn(NOT_REPLACED.with(details, fix));
     }
 }
 

@@ -10,8 +10,8 @@
 //! clients (`types::private`).
 //!
 //! `public` can verify a proof of the URL's secret, but is not enough to join (`peer/protocol/join_proof`). While any
-//! member runs an older version that needs the secret, the token stores `secret` instead. The leader replaces it once
-//! no member needs it.
+//! member runs an early build of 0.1.0 (below feature level 3), the token stores `secret` instead. The leader replaces
+//! it once no member needs it.
 //!
 //! Tokens that came with the data of another cluster are ignored, because one URL must not lead to two clusters.
 //!
@@ -28,7 +28,10 @@ use solder_base::types::{
 
 use crate::{
     member::{
-        engine::{core::Core, handle::Member},
+        engine::{
+            core::Core,
+            handle::{JoiningHandle, Member},
+        },
         requests::own_keys::{compare, delete, put},
     },
     peer::Known,
@@ -145,28 +148,29 @@ impl Token {
     }
 }
 
-impl Member {
+impl JoiningHandle<'_> {
     /// Stores a token, unless one with this ID already exists.
-    pub(super) async fn keep_token(&self, id: &str, token: &Token, lease: LeaseId) -> Result<(), Error> {
+    pub(super) async fn keep_token(self, id: &str, token: &Token, lease: LeaseId) -> Result<(), Error> {
         let key = token_key(id);
         let absent = compare(&key, CompareValue::Create(Revision(0)));
         let token = Token { cluster: self.engine.identity.cluster.to_string(), ..token.clone() };
-        let token = if self.cluster_level() >= SEALED_LEVEL { token.sealed() } else { token };
-        self.change(vec![absent], vec![put(key, token.encode(), lease)]).await.map(drop)
+        let token =
+            if self.member.membership().cluster_level() >= SEALED_LEVEL { token.sealed() } else { token };
+        self.member.change(vec![absent], vec![put(key, token.encode(), lease)]).await.map(drop)
     }
 
-    pub(crate) async fn token(&self, id: &str) -> Result<Option<Kept>, Error> {
+    pub(crate) async fn token(self, id: &str) -> Result<Option<Kept>, Error> {
         let found = self.read_tokens(KeyRange::single(token_key(id).as_bytes())).await?;
         Ok(found.into_iter().next())
     }
 
     /// All tokens, in the order of their ids.
-    pub(crate) async fn tokens(&self) -> Result<Vec<Kept>, Error> {
+    pub(crate) async fn tokens(self) -> Result<Vec<Kept>, Error> {
         self.read_tokens(KeyRange::prefix(TOKENS.as_bytes())).await
     }
 
-    async fn read_tokens(&self, range: KeyRange) -> Result<Vec<Kept>, Error> {
-        let reader = self.range_of_all(RangeRequest { range, ..RangeRequest::default() }).await?;
+    async fn read_tokens(self, range: KeyRange) -> Result<Vec<Kept>, Error> {
+        let reader = self.member.range_of_all(RangeRequest { range, ..RangeRequest::default() }).await?;
         // Keys that do not hold a token are skipped.
         reader
             .filter_map(|row| {
@@ -177,14 +181,15 @@ impl Member {
             .await
     }
 
-    /// Replaces the secrets that older versions stored with public keys. Old revisions still contain the secrets until
-    /// the next compaction.
-    async fn seal_tokens(&self) -> Result<(), Error> {
+    /// Replaces the secrets that early builds of 0.1.0 stored with public keys. Old revisions still contain the secrets
+    /// until the next compaction.
+    async fn seal_tokens(self) -> Result<(), Error> {
         for Kept { id, token, lease, modified } in self.tokens().await? {
             if token.has_secret() {
                 let key = token_key(&id);
                 let unchanged = compare(&key, CompareValue::Mod(modified));
-                match self.change(vec![unchanged], vec![put(key, token.sealed().encode(), lease)]).await {
+                let update = put(key, token.sealed().encode(), lease);
+                match self.member.change(vec![unchanged], vec![update]).await {
                     // If the token was used concurrently, the next pass retries it.
                     Ok(_) | Err(Error::LeaseNotFound) => {}
                     Err(error) => return Err(error),
@@ -194,18 +199,18 @@ impl Member {
         Ok(())
     }
 
-    async fn has_secrets(&self) -> Result<bool, Error> {
+    async fn has_secrets(self) -> Result<bool, Error> {
         Ok(self.tokens().await?.iter().any(|kept| kept.token.has_secret()))
     }
 
     /// Whether the token belongs to this cluster, or to the cluster from whose data this one was created.
-    fn is_ours(&self, token: &Token) -> bool {
+    fn is_ours(self, token: &Token) -> bool {
         let follows = self.engine.look(|core| core.member_table.cluster.follows);
         [self.engine.identity.cluster, ClusterId(follows)].iter().any(|id| id.to_string() == token.cluster)
     }
 
     /// Revokes an invitation by deleting its token, lease and recorded uses. Returns false if it does not exist.
-    pub async fn revoke_invitation(&self, id: &str) -> Result<bool, Error> {
+    pub async fn revoke_invitation(self, id: &str) -> Result<bool, Error> {
         let Some(kept) = self.token(id).await? else { return Ok(false) };
         if !kept.lease.is_none() {
             // Propose this internally, because client commands wait while a cluster is being founded.
@@ -216,14 +221,14 @@ impl Member {
         }
         let ranges =
             [KeyRange::single(token_key(id).as_bytes()), KeyRange::prefix(used_key(id, "").as_bytes())];
-        self.change(Vec::new(), ranges.map(delete).into()).await?;
+        self.member.change(Vec::new(), ranges.map(delete).into()).await?;
         Ok(true)
     }
 
     /// Records that the board with this key uses the token to become member `id`. Repeated calls for one key count
     /// once. Returns the token's role and the recorded ID, which may come from an earlier call.
     pub(super) async fn use_token(
-        &self,
+        self,
         token: &str,
         key_hash: &str,
         id: NodeId,
@@ -254,7 +259,7 @@ impl Member {
 
     /// Undoes `use_token`, so that a rejected board does not consume a use. If another member concurrently admits the
     /// same board on the strength of that use, the admission goes uncounted.
-    pub(super) async fn give_back(&self, token: &str, key_hash: &str, id: NodeId) -> Result<(), Error> {
+    pub(super) async fn give_back(self, token: &str, key_hash: &str, id: NodeId) -> Result<(), Error> {
         let used = used_key(token, key_hash);
         for _ in 0..TRIES {
             let Some(kept) = self.token(token).await? else { return Ok(()) };
@@ -274,16 +279,16 @@ impl Member {
 
     /// Writes the new use count and applies `note` in one transaction. Returns false if the token changed since it was
     /// read.
-    async fn set_used(&self, kept: Kept, used: u32, note: TxnOp) -> Result<bool, Error> {
+    async fn set_used(self, kept: Kept, used: u32, note: TxnOp) -> Result<bool, Error> {
         let key = token_key(&kept.id);
         let unchanged = compare(&key, CompareValue::Mod(kept.modified));
         let counted = Token { used, ..kept.token };
-        self.change(vec![unchanged], vec![put(key, counted.encode(), kept.lease), note]).await
+        self.member.change(vec![unchanged], vec![put(key, counted.encode(), kept.lease), note]).await
     }
 
-    async fn used_as(&self, key: &str) -> Result<Option<NodeId>, Error> {
+    async fn used_as(self, key: &str) -> Result<Option<NodeId>, Error> {
         let range = KeyRange::single(key.as_bytes());
-        let mut reader = self.range_of_all(RangeRequest { range, ..RangeRequest::default() }).await?;
+        let mut reader = self.member.range_of_all(RangeRequest { range, ..RangeRequest::default() }).await?;
         let slice = reader.next().await?;
         let id =
             slice.rows.iter().find_map(|row| u64::from_str_radix(str::from_utf8(row.value).ok()?, 16).ok());
@@ -297,8 +302,8 @@ pub(crate) async fn seal_when_possible<T>(member: Member) -> T {
     loop {
         let is_due = |core: &mut Core| core.is_leader() && core.member_table.cluster.level >= SEALED_LEVEL;
         member.engine.until_seen_at_a_tick(is_due).await;
-        while member.engine.look(is_due) && !matches!(member.has_secrets().await, Ok(false)) {
-            if let Err(error) = member.seal_tokens().await {
+        while member.engine.look(is_due) && !matches!(member.joining().has_secrets().await, Ok(false)) {
+            if let Err(error) = member.joining().seal_tokens().await {
                 log::debug!("the secrets of invitations are not replaced yet: {error}");
                 Timer::after(AGAIN_AFTER).await;
             }
@@ -344,10 +349,12 @@ mod tests {
     fn boards_that_use_it_at_one_moment() {
         with(|member, executor| async move {
             let token = Token { role: Role::Replica, uses: 2, ..Token::of([0; 16]) };
-            member.keep_token("t", &token, LeaseId::NONE).await.expect("it is kept");
+            member.joining().keep_token("t", &token, LeaseId::NONE).await.expect("it is kept");
             let uses = (1..=8).map(|board| {
                 let member = member.clone();
-                executor.spawn(async move { member.use_token("t", &board.to_string(), NodeId(board)).await })
+                executor.spawn(async move {
+                    member.joining().use_token("t", &board.to_string(), NodeId(board)).await
+                })
             });
             let uses: Vec<_> = uses.collect();
             let mut let_in = Vec::new();
@@ -363,19 +370,21 @@ mod tests {
             assert_eq!(let_in.len(), 2, "{let_in:?}");
             // A board that was admitted stays a member, under the id by which its use was counted.
             let (_, first) = let_in[0];
-            let again = member.use_token("t", &first.0.to_string(), NodeId(99)).await;
+            let again = member.joining().use_token("t", &first.0.to_string(), NodeId(99)).await;
             assert_eq!(again.ok(), Some((Role::Replica, first)));
-            let used = async || member.token("t").await.expect("it reads").expect("it is there").token.used;
+            let used = async || {
+                member.joining().token("t").await.expect("it reads").expect("it is there").token.used
+            };
             assert_eq!(used().await, 2);
             // A refused board gives its use back, once, and only its own.
             let key = first.0.to_string();
             for id in [NodeId(99), first, first] {
-                member.give_back("t", &key, id).await.expect("it is written");
+                member.joining().give_back("t", &key, id).await.expect("it is written");
             }
             assert_eq!(used().await, 1);
-            let other = member.use_token("t", "other", NodeId(50)).await;
+            let other = member.joining().use_token("t", "other", NodeId(50)).await;
             assert_eq!(other.ok(), Some((Role::Replica, NodeId(50))));
-            let unknown = member.use_token("u", "1", NodeId(1)).await;
+            let unknown = member.joining().use_token("u", "1", NodeId(1)).await;
             let is_unknown = matches!(&unknown, Err(No::Refused(why)) if why.contains("no valid token u"));
             assert!(is_unknown, "{unknown:?}");
         });
@@ -385,8 +394,8 @@ mod tests {
     #[test]
     fn what_is_revoked_leaves_nothing() {
         with(|member, _| async move {
-            member.keep_token("t", &Token::of([7; 16]), LeaseId::NONE).await.expect("it is kept");
-            member.use_token("t", "key", NodeId(5)).await.expect("it is good");
+            member.joining().keep_token("t", &Token::of([7; 16]), LeaseId::NONE).await.expect("it is kept");
+            member.joining().use_token("t", "key", NodeId(5)).await.expect("it is good");
             let keys = async || {
                 let range = KeyRange::prefix(b"/_solder/");
                 let request = RangeRequest { range, ..RangeRequest::default() };
@@ -394,12 +403,12 @@ mod tests {
                 reader.next().await.expect("a slice").rows.iter().count()
             };
             assert_eq!(keys().await, 2);
-            assert_eq!(member.revoke_invitation("t").await, Ok(true));
-            assert_eq!((keys().await, member.revoke_invitation("t").await), (0, Ok(false)));
+            assert_eq!(member.joining().revoke_invitation("t").await, Ok(true));
+            assert_eq!((keys().await, member.joining().revoke_invitation("t").await), (0, Ok(false)));
         });
     }
 
-    /// Covers a token stored by an older version and a newly stored token.
+    /// Covers a token stored by an early build of 0.1.0 and a newly stored token.
     #[test]
     fn secrets_are_replaced_once_no_member_needs_them() {
         with(|member, _| async move {
@@ -407,13 +416,13 @@ mod tests {
             let old = put(token_key("old"), token.encode(), LeaseId::NONE);
             assert_eq!(member.change(Vec::new(), vec![old]).await, Ok(true));
             member.engine.until(|core| core.member_table.cluster.level >= SEALED_LEVEL).await;
-            member.keep_token("new", &token, LeaseId::NONE).await.expect("it is kept");
-            member.seal_tokens().await.expect("they are written");
-            let tokens = member.tokens().await.expect("they are read");
+            member.joining().keep_token("new", &token, LeaseId::NONE).await.expect("it is kept");
+            member.joining().seal_tokens().await.expect("they are written");
+            let tokens = member.joining().tokens().await.expect("they are read");
             let known: Vec<_> = tokens.iter().map(|kept| (&*kept.id, kept.token.known())).collect();
             let public = Some(Known::Public(Known::Secret([7; 16]).public()));
             assert_eq!(known, [("new", public), ("old", public)]);
-            assert_eq!(member.has_secrets().await, Ok(false));
+            assert_eq!(member.joining().has_secrets().await, Ok(false));
         });
     }
 

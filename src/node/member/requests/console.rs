@@ -17,7 +17,7 @@ use solder_base::types::hex;
 
 use crate::member::{
     board::{data_dir::unless_missing, secret::draw},
-    engine::handle::Member,
+    engine::handle::AuthHandle,
 };
 
 const FILE: &str = "console";
@@ -27,9 +27,9 @@ const BYTES: usize = 32;
 /// The `Authorization` header scheme that carries the digits.
 pub const SCHEME: &str = "Console";
 
-impl Member {
+impl AuthHandle<'_> {
     /// Returns whether `digits` match the file in the data directory. On a match, the file is deleted.
-    pub async fn is_from_console(&self, digits: &[u8]) -> bool {
+    pub async fn is_from_console(self, digits: &[u8]) -> bool {
         let (path, digits) = (self.engine.options.data_dir.join(FILE), digits.to_vec());
         smol::unblock(move || {
             let mut known = Vec::new();

@@ -1,11 +1,12 @@
 //! Reports whether this member's data is up to date, and the conditions (problems) of this member and the whole
-//! cluster.
+//! cluster. Also provides metrics.
 //!
 //! Conditions travel over the peer connections, so they reach `solder status` even if boards serve clients only on loopback. They are
 //! collected on request. An idle cluster sends nothing.
 
 use std::time::Duration;
 
+use async_io::Timer;
 use solder_base::{
     logging::with_names,
     signal::{join_all, within},
@@ -14,7 +15,13 @@ use solder_base::{
 use solder_client::rpc::{Condition, conditions::Code};
 use solder_core::replica::{Question, Reply};
 
-use crate::member::engine::handle::Member;
+use crate::{
+    member::{
+        engine::{handle::HealthHandle, metrics::Figures},
+        threads::liveness::Pulse,
+    },
+    peer::PeerFigures,
+};
 
 /// The leader must respond within a second, so it does not wait longer than this for each member.
 const COLLECT_TIMEOUT: Duration = Duration::from_millis(700);
@@ -22,29 +29,39 @@ const COLLECT_TIMEOUT: Duration = Duration::from_millis(700);
 /// Keeps the leader's response far below the size of a frame.
 const CONDITIONS_MAX: usize = 500;
 
-impl Member {
+/// The file system that holds this member's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Disk {
+    pub free_bytes: u64,
+    pub size_bytes: u64,
+}
+
+/// etcd's `minNoLeaderPeriods`.
+const LEADERLESS_ELECTIONS: u32 = 3;
+
+impl HealthHandle<'_> {
     /// Tells whether this member receives and applies the cluster's changes.
-    pub fn is_current(&self) -> bool {
+    pub fn is_current(self) -> bool {
         self.engine.look(|core| core.is_current())
     }
 
     /// Adds a condition of this board, or replaces the one with the same code.
-    pub fn report(&self, condition: Condition) {
+    pub fn report(self, condition: Condition) {
         self.engine.look(|core| core.health.reported.insert(condition.code.clone(), condition));
     }
 
     /// Reports a condition, and logs it.
-    pub fn warn(&self, condition: Condition) {
+    pub fn warn(self, condition: Condition) {
         log::warn!("{condition}");
         self.report(condition);
     }
 
-    pub fn clear(&self, code: Code) {
+    pub fn clear(self, code: Code) {
         self.engine.look(|core| core.health.reported.retain(|_, condition| !condition.is(code)));
     }
 
     /// The conditions that this member knows of locally.
-    pub fn conditions(&self) -> Vec<Condition> {
+    pub fn conditions(self) -> Vec<Condition> {
         let voters = self.why_no_leader().or_else(|| self.missing_voters());
         let named = |mut condition: Condition| {
             (condition.details, condition.fix) = (with_names(condition.details), with_names(condition.fix));
@@ -54,15 +71,15 @@ impl Member {
     }
 
     /// This member's conditions, followed by those of all members that the leader reaches. The list may have duplicates.
-    pub async fn cluster_conditions(&self) -> Vec<Condition> {
+    pub async fn cluster_conditions(self) -> Vec<Condition> {
         let others = match self.engine.look(|core| core.leader()) {
-            Some(leader) if leader != self.id() => self.conditions_of(leader, true).await,
+            Some(leader) if leader != self.member.id() => self.conditions_of(leader, true).await,
             _ => self.collect_from_followers().await,
         };
         [self.conditions(), others].concat()
     }
 
-    pub(super) async fn reply_with_conditions(&self, of_all: bool) -> Reply {
+    pub(super) async fn reply_with_conditions(self, of_all: bool) -> Reply {
         let mut all = self.conditions();
         if of_all {
             all.extend(self.collect_from_followers().await);
@@ -72,7 +89,7 @@ impl Member {
     }
 
     /// Returns nothing unless this member leads.
-    async fn collect_from_followers(&self) -> Vec<Condition> {
+    async fn collect_from_followers(self) -> Vec<Condition> {
         let online: Vec<NodeId> = self
             .engine
             .look(|core| core.membership().members().filter(|id| core.replica.node().hears(*id)).collect());
@@ -82,10 +99,61 @@ impl Member {
         replies.into_iter().flatten().flatten().collect()
     }
 
-    async fn conditions_of(&self, id: NodeId, of_all: bool) -> Vec<Condition> {
+    async fn conditions_of(self, id: NodeId, of_all: bool) -> Vec<Condition> {
         match self.engine.ask_of(id, Question::Conditions { of_all }).await {
             Some(Reply::Conditions(json)) => serde_json::from_str(&json).unwrap_or_default(),
             _ => Vec::new(),
         }
+    }
+
+    /// Describes the progress of the log replay, or returns `None` once it is complete.
+    pub fn starting(self) -> Option<String> {
+        self.engine.look(|core| core.starting()).map(|condition| condition.details)
+    }
+
+    /// Returns whether less than 90% of the quota is used. Restricted clients cannot write beyond that.
+    pub fn has_room_for_limited(self) -> bool {
+        self.engine.look(|core| core.storage.quota.has_room_for_limited())
+    }
+
+    pub fn figures(self) -> Figures {
+        self.engine.look(|core| core.figures())
+    }
+
+    /// How long ago each thread completed a turn, for a watchdog.
+    pub fn pulse(self) -> Pulse {
+        self.engine.beats.pulse()
+    }
+
+    /// The size and free space of the data directory's file system, or `None` if `statvfs` fails.
+    pub fn disk(self) -> Option<Disk> {
+        let found = rustix::fs::statvfs(&self.engine.options.data_dir).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+        Some(Disk { free_bytes: bytes(found.f_bavail), size_bytes: bytes(found.f_blocks) })
+    }
+
+    /// Does this member's data differ from the majority's, so that it refuses all requests?
+    pub fn is_corrupt(self) -> bool {
+        self.engine.look(|core| core.alarms.is_corrupt)
+    }
+
+    /// Tells whether this member knows a leader. Its data may still be stale: see `is_current`.
+    pub fn has_leader(self) -> bool {
+        self.engine.look(|core| core.leader().is_some())
+    }
+
+    /// Waits until this member has not been current for three election timeouts, as etcd does for streams that require
+    /// a leader. It polls, because thousands of streams may wait.
+    pub async fn leader_lost(self) {
+        let mut missed = 0;
+        while missed < LEADERLESS_ELECTIONS {
+            Timer::after(self.engine.look(|core| core.options.election)).await;
+            missed = if self.is_current() { 0 } else { missed + 1 };
+        }
+    }
+
+    /// Counters of the connections to the other members, in the order of their ids.
+    pub fn peer_figures(self) -> Vec<PeerFigures> {
+        self.engine.peer_figures()
     }
 }

@@ -8,7 +8,7 @@ use crate::member::engine::handle::Member;
 pub(crate) async fn answer_checks<T>(member: Member) -> T {
     loop {
         let revision = member.engine.to_check.get().await;
-        match member.hash_kv(revision).await {
+        match member.maintenance().hash_kv(revision).await {
             Ok(HashAt { hash, revision, compact_revision: compacted }) => {
                 let of = DigestOf::Keys { revision, compacted };
                 member.engine.look(|core| core.digested(of, hash));

@@ -1,12 +1,12 @@
-//! The basic client requests: proposals, reads, compaction, alarms and status. Watches, leases and snapshots have their
-//! own modules.
+//! The basic client requests: proposals, reads and compaction. Watches, leases and maintenance have their own
+//! modules.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 use solder_base::{
     budget::Share,
     signal::within,
-    types::{AlarmKind, AlarmRequest, Command, Error, NodeId, Outcome, RangeRequest, Revision, Term},
+    types::{AlarmKind, Command, Error, RangeRequest, Revision},
 };
 use solder_core::store::{self, RangeCursor, ReadError};
 
@@ -16,10 +16,8 @@ use crate::member::{
         core::{Core, what_is},
         event_loop::{Ask, Engine, Proposer},
         handle::{Applied, Header, Member},
-        metrics::Figures,
     },
     threads::{
-        liveness::Pulse,
         reply,
         store_thread::{StoreJob, StoreThread},
     },
@@ -27,18 +25,6 @@ use crate::member::{
 
 /// How often to check whether compacted history is removed.
 const LOOK_FOR_REMOVAL: Duration = Duration::from_millis(20);
-
-pub struct Status {
-    pub db_size_bytes: u64,
-    pub db_in_use_bytes: u64,
-    pub quota_bytes: u64,
-    pub leader: Option<NodeId>,
-    pub raft_index: u64,
-    pub applied_index: u64,
-    pub term: Term,
-    pub is_learner: bool,
-    pub alarms: Vec<(NodeId, AlarmKind)>,
-}
 
 impl Engine {
     /// Runs a query on the store as it is now.
@@ -203,21 +189,9 @@ impl Member {
         Header { cluster, member, revision, term }
     }
 
-    /// This board's name, and its client URLs.
-    pub fn names(&self) -> Vec<String> {
-        let told = self.members_here().into_iter().find(|info| info.id == self.id()).unwrap_or_default();
-        let settings = self.engine.options.client_urls.iter().cloned();
-        [self.name(), told.name].into_iter().chain(told.client_urls).chain(settings).collect()
-    }
-
     /// Waits until everything that was acknowledged before this call can be read here.
     pub async fn read_barrier(&self) -> Result<(), Error> {
         self.engine.request(Ask::Barrier).await
-    }
-
-    /// Is this the only member?
-    pub fn is_alone(&self) -> bool {
-        self.engine.look(|core| core.is_alone())
     }
 
     /// Waits until this member can serve.
@@ -231,11 +205,6 @@ impl Member {
     /// this automatically.
     pub async fn replayed(&self) {
         self.engine.replayed().await;
-    }
-
-    /// Describes the progress of the log replay, or returns `None` once it is complete.
-    pub fn starting(&self) -> Option<String> {
-        self.engine.look(|core| core.starting()).map(|condition| condition.details)
     }
 
     /// Reads a range without hidden keys, linearizable or serializable. Its revision is pinned until the reader is dropped.
@@ -268,73 +237,20 @@ impl Member {
         Ok(())
     }
 
-    /// Returns the alarm that was changed, if any.
-    pub async fn change_alarm(&self, request: AlarmRequest) -> Result<Option<AlarmRequest>, Error> {
-        match self.propose(Command::Alarm(request)).await?.outcome {
-            Outcome::Alarm { touched, .. } => Ok(touched),
-            outcome => unreachable!("an alarm led to {outcome:?}"),
-        }
-    }
-
-    pub async fn alarms(&self) -> Result<Vec<(NodeId, AlarmKind)>, Error> {
-        self.read_barrier().await?;
-        Ok(self.engine.look(|core| core.active_alarms()))
-    }
-
-    /// Transfers leadership and waits until `to` is the leader. Fails with `NotLeader` unless this member is the
-    /// leader.
-    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), Error> {
-        if !self.engine.look(|core| core.is_leader()) {
-            return Err(Error::NotLeader);
-        }
-        if !self.engine.look(|core| core.is_voter(to)) {
-            return Err(Error::BadLeaderTransferee);
-        }
-        if to == self.id() {
-            return Ok(());
-        }
-        self.engine.request(|slot| Ask::TransferLeader(Some(to), slot)).await?;
-        // The transfer ends after one election timeout. Another election may follow, which any member can win.
-        let no_longer = 2 * self.engine.look(|core| core.options.election);
-        let led = self.engine.until(|core| core.leader() == Some(to));
-        within(no_longer, led).await.ok_or(Error::TransferTimeout)
-    }
-
-    pub async fn status(&self) -> Result<Status, Error> {
-        Ok(self.engine.look(|core| {
-            let (node, figures) = (core.replica.node(), core.figures());
-            Status {
-                db_size_bytes: figures.db_file_bytes,
-                db_in_use_bytes: figures.db_used_bytes,
-                quota_bytes: figures.quota_bytes,
-                leader: node.leader(),
-                raft_index: node.commit().0,
-                applied_index: core.storage.positions.applied.0,
-                term: node.term(),
-                is_learner: core.is_learner(core.me()),
-                alarms: core.active_alarms(),
-            }
-        }))
-    }
-
-    /// Returns whether less than 90% of the quota is used. Restricted clients cannot write beyond that.
-    pub fn has_room_for_limited(&self) -> bool {
-        self.engine.look(|core| core.storage.quota.has_room_for_limited())
-    }
-
-    pub fn figures(&self) -> Figures {
-        self.engine.look(|core| core.figures())
-    }
-
-    /// How long ago each thread completed a turn, for a watchdog.
-    pub fn pulse(&self) -> Pulse {
-        self.engine.beats.pulse()
-    }
-
     /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending changes to the
     /// database. The member's future then completes.
     pub async fn stop(&self) {
-        self.record_accesses().await;
+        self.auth().record_accesses().await;
         self.engine.stop().await;
+    }
+
+    /// A handle for one client's requests. Its writes are rejected until `allow` is called.
+    pub fn for_client(&self) -> Member {
+        Member { engine: self.engine.clone(), allowed_at: Cell::new(Some(0)) }
+    }
+
+    /// Allows this handle's writes while the auth revision equals `auth_revision`. `None` allows them at any revision.
+    pub fn allow(&self, auth_revision: Option<u64>) {
+        self.allowed_at.set(auth_revision);
     }
 }

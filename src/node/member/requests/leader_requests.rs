@@ -49,6 +49,30 @@ impl Member {
         };
         within(self.engine.request_timeout(), asking).await.unwrap_or(Err(Error::Timeout))
     }
+
+    /// Handles a request for the leader. Requests that need leadership check for it first.
+    async fn answer_as_leader(&self, question: Question) -> Result<Reply, Error> {
+        match question {
+            Question::KeepAlive(id) => self.lease_handle().keep_alive_here(id).await.map(Reply::KeptAlive),
+            Question::TimeLeft(id) => self.lease_handle().time_left_here(id).await.map(Reply::TimeLeft),
+            Question::Leases => {
+                self.lease_handle().leads().await?;
+                Ok(Reply::Leases(self.engine.look(|core| core.leases.lessor.ids())))
+            }
+            Question::Roles => {
+                Ok(self.engine.look(|core| core.whys()).map_or(Reply::NotLeading, Reply::Roles))
+            }
+            Question::Positions => {
+                let positions =
+                    self.engine.look(|core| core.is_leader().then(|| core.replica.node().positions()));
+                Ok(positions.map_or(Reply::NotLeading, Reply::Positions))
+            }
+            // A learner without the key requests it from the leader automatically.
+            Question::CaKey => Ok(Reply::CaKey(self.engine.has_ca_key())),
+            Question::Conditions { of_all } => Ok(self.health().reply_with_conditions(of_all).await),
+            Question::Login(token) => Ok(self.auth().reply_of_login(&token)),
+        }
+    }
 }
 
 fn is_worth_another(reply: &Result<Reply, Error>) -> bool {
@@ -80,7 +104,7 @@ pub(crate) async fn answer_questions<T>(member: Member) -> T {
 async fn answer(member: Member, to: NodeId, number: u64, question: Question) {
     let begun = Instant::now();
     let reply = match question {
-        Question::CaKey => Reply::CaKey(member.takes_ca_key(to).await),
+        Question::CaKey => Reply::CaKey(member.certificates().takes_ca_key(to).await),
         question => member.answer_as_leader(question).await.unwrap_or(Reply::NotLeading),
     };
     member.engine.questions.borrow_mut().at_work -= 1;

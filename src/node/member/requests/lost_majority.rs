@@ -16,7 +16,7 @@ use super::settings::MemberRole;
 use crate::{
     member::engine::{
         core::{Core, autopilot},
-        handle::Member,
+        handle::HealthHandle,
     },
     peer::{PeerReach, PeerUrl},
 };
@@ -44,9 +44,9 @@ struct Missing {
     how: String,
 }
 
-impl Member {
+impl HealthHandle<'_> {
     /// Explains in one line why this board has no leader, and what to do. Returns `None` if it has a leader.
-    pub fn why_no_leader(&self) -> Option<Condition> {
+    pub(crate) fn why_no_leader(self) -> Option<Condition> {
         if self.has_leader() {
             return None;
         }
@@ -60,7 +60,7 @@ impl Member {
 
     /// Explains why requests are blocked: there is no leader, the cluster is still forming, or this board is out of
     /// date.
-    pub fn why_stuck(&self) -> Option<Condition> {
+    pub fn why_stuck(self) -> Option<Condition> {
         self.why_no_leader()
             .or_else(|| self.engine.look(|core| core.founding_advice()))
             .or_else(|| self.why_stale())
@@ -68,13 +68,13 @@ impl Member {
 
     /// Explains a NOSPACE error: which member's disk is full, or which store has reached its quota. Returns `None` if
     /// there is enough space.
-    pub fn why_no_room(&self) -> Option<String> {
+    pub fn why_no_room(self) -> Option<String> {
         self.engine.look(|core| core.why_no_room())
     }
 
     /// Why this board misses changes even if it has a leader.
-    pub fn why_stale(&self) -> Option<Condition> {
-        let me = self.id().to_string();
+    pub fn why_stale(self) -> Option<Condition> {
+        let me = self.member.id().to_string();
         self.engine
             .look(|core| core.conditions())
             .into_iter()
@@ -83,7 +83,7 @@ impl Member {
 
     /// Reports the voters that this member cannot reach, and what to do. Returns `None` if it reaches all of them, or
     /// if it is a learner, which needs no connections to them.
-    pub fn missing_voters(&self) -> Option<Condition> {
+    pub fn missing_voters(self) -> Option<Condition> {
         let reach = self.engine.peer_reach();
         let Lack { votes, missing, .. } = self.engine.look(|core| lack(core, &reach));
         (votes && !missing.is_empty()).then(|| {
@@ -95,7 +95,7 @@ impl Member {
 
     /// Describes the failed connection attempts to a member: the address, the error and the duration. Returns `None` if
     /// the member is reachable, or if this board needs no connection to it.
-    pub fn how_unreached(&self, id: NodeId) -> Option<String> {
+    pub fn how_unreached(self, id: NodeId) -> Option<String> {
         let reach = self.engine.peer_reach();
         let reach = reach.iter().find(|reach| reach.id == id && reach.unreached_for.is_some())?;
         // Only a leader needs connections to learners.
@@ -106,7 +106,7 @@ impl Member {
     }
 
     /// This board's local view of each member's role, for use when there is no leader. Empty if autopilot is off.
-    pub(super) fn roles_here(&self) -> Vec<MemberRole> {
+    pub(super) fn roles_here(self) -> Vec<MemberRole> {
         if self.engine.look(|core| core.member_table.cluster.voters_max == 0) {
             return Vec::new();
         }

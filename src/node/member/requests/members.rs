@@ -2,7 +2,7 @@
 //!
 //! The checks and their order are etcd's (`mayAddMember`, `mayRemoveMember`, `mayPromote`).
 
-use std::time::Instant;
+use std::{collections::BTreeMap, time::Instant};
 
 use async_io::Timer;
 use futures_lite::future;
@@ -18,90 +18,35 @@ use solder_core::{
     replica::{Question, Reply},
 };
 
-use super::settings::{ClusterSettingsChange, MemberRole, check_timeouts_ms};
+use super::{
+    names::names,
+    settings::{ClusterSettingsChange, MemberRole, check_timeouts_ms},
+};
 use crate::{
     member::{
         board::ids::id_of,
         engine::{
             core::autopilot,
             event_loop::{Ask, Proposer},
-            handle::{Member, MemberInfo},
+            handle::{MemberInfo, MembershipHandle},
         },
     },
-    peer::{PeerFigures, PeerUrl},
+    peer::PeerUrl,
 };
 
-/// The file system that holds this member's data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Disk {
-    pub free_bytes: u64,
-    pub size_bytes: u64,
-}
-
-/// etcd's `minNoLeaderPeriods`.
-const LEADERLESS_ELECTIONS: u32 = 3;
-
-impl Member {
-    /// The id of this member.
-    pub fn id(&self) -> NodeId {
-        self.engine.identity.member
-    }
-
-    /// The size and free space of the data directory's file system, or `None` if `statvfs` fails.
-    pub fn disk(&self) -> Option<Disk> {
-        let found = rustix::fs::statvfs(&self.engine.options.data_dir).ok()?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Some(Disk { free_bytes: bytes(found.f_bavail), size_bytes: bytes(found.f_blocks) })
-    }
-
-    /// Is this member a learner?
-    pub fn is_learner(&self) -> bool {
-        self.engine.look(|core| core.is_learner(core.me()))
-    }
-
-    /// Returns whether this member is a learner that rejects client requests, as etcd's learners do. With autopilot,
-    /// learners serve clients like any other member.
-    pub fn only_listens(&self) -> bool {
-        self.is_learner() && self.engine.look(|core| core.member_table.cluster.voters_max == 0)
-    }
-
-    /// Does this member's data differ from the majority's, so that it refuses all requests?
-    pub fn is_corrupt(&self) -> bool {
-        self.engine.look(|core| core.alarms.is_corrupt)
-    }
-
+impl MembershipHandle<'_> {
     /// The feature level that all members support; 0: the cluster has none yet.
-    pub fn cluster_level(&self) -> u32 {
+    pub fn cluster_level(self) -> u32 {
         self.engine.look(|core| core.member_table.cluster.level)
     }
 
-    /// Tells whether this member knows a leader. Its data may still be stale: see `is_current`.
-    pub fn has_leader(&self) -> bool {
-        self.engine.look(|core| core.leader().is_some())
-    }
-
-    /// Waits until this member has not been current for three election timeouts, as etcd does for streams that require a leader.
-    /// It polls, because thousands of streams may wait.
-    pub async fn leader_lost(&self) {
-        let mut missed = 0;
-        while missed < LEADERLESS_ELECTIONS {
-            Timer::after(self.engine.look(|core| core.options.election)).await;
-            missed = if self.is_current() { 0 } else { missed + 1 };
-        }
-    }
-
-    /// Counters of the connections to the other members, in the order of their ids.
-    pub fn peer_figures(&self) -> Vec<PeerFigures> {
-        self.engine.peer_figures()
-    }
-
     /// The cluster's settings, with the timeouts that this member uses.
-    pub async fn cluster_settings(&self) -> Result<ClusterRow, Error> {
-        self.read_barrier().await?;
+    pub async fn cluster_settings(self) -> Result<ClusterRow, Error> {
+        self.member.read_barrier().await?;
         Ok(self.settings_here())
     }
 
-    fn settings_here(&self) -> ClusterRow {
+    fn settings_here(self) -> ClusterRow {
         self.engine.look(|core| {
             let (heartbeat_ms, election_ms) = core.options.timeouts_ms();
             ClusterRow { heartbeat_ms, election_ms, ..core.member_table.cluster.clone() }
@@ -112,7 +57,7 @@ impl Member {
     ///
     /// Fails with `BadTimeouts`, `OutOfRange` or `Founded` before anything is proposed. Fails with `NotCapable` if a
     /// member's version does not support the setting.
-    pub async fn change_cluster_settings(&self, change: ClusterSettingsChange) -> Result<ClusterRow, Error> {
+    pub async fn change_cluster_settings(self, change: ClusterSettingsChange) -> Result<ClusterRow, Error> {
         if change.heartbeat_ms.or(change.election_ms).is_some() {
             // The leader of a new cluster proposes its own timeouts. Wait for that, or it could overwrite this change.
             let has_timeouts = self.engine.until(|core| core.member_table.cluster.timeouts_ms().is_some());
@@ -123,13 +68,13 @@ impl Member {
         timeouts_ms.map_or(Ok(()), |(heartbeat, election)| check_timeouts_ms(heartbeat, election))?;
         let autopilot = change.autopilot(&known)?;
         if let Some(size) = change.size {
-            self.form_with(size).await?;
+            self.member.joining().form_with(size).await?;
         }
         if let Some(change) = autopilot {
-            self.propose(Command::Autopilot(change)).await?;
+            self.member.propose(Command::Autopilot(change)).await?;
         }
         if timeouts_ms.is_some() {
-            self.propose(Command::UpdateCluster(ClusterChange { timeouts_ms, level: None })).await?;
+            self.member.propose(Command::UpdateCluster(ClusterChange { timeouts_ms, level: None })).await?;
         }
         let (heartbeat_ms, election_ms) = timeouts_ms.unwrap_or((known.heartbeat_ms, known.election_ms));
         Ok(ClusterRow { heartbeat_ms, election_ms, ..self.settings_here() })
@@ -137,15 +82,17 @@ impl Member {
 
     /// Asks the leader why each member has its role. The result is sorted by id, and is empty if autopilot is off.
     /// Without a leader, returns this board's local view.
-    pub async fn roles(&self) -> Result<Vec<MemberRole>, Error> {
-        if !self.has_leader() {
-            return Ok(self.roles_here());
+    pub async fn roles(self) -> Result<Vec<MemberRole>, Error> {
+        if !self.member.health().has_leader() {
+            return Ok(self.member.health().roles_here());
         }
-        self.read_barrier().await?;
+        self.member.read_barrier().await?;
         if self.engine.look(|core| core.member_table.cluster.voters_max == 0) {
             return Ok(Vec::new());
         }
-        let Reply::Roles(whys) = self.ask_leader(Question::Roles).await? else { return Err(Error::NotReady) };
+        let Reply::Roles(whys) = self.member.ask_leader(Question::Roles).await? else {
+            return Err(Error::NotReady);
+        };
         let since_s = |id| self.engine.look(|core| core.member_table.row(id).map_or(0, |row| row.since_s));
         let role = |(id, why): (NodeId, String)| {
             let (since_s, contact) = (since_s(id), Contact::told_in(&why));
@@ -155,21 +102,21 @@ impl Member {
     }
 
     /// All members, in the order of their ids.
-    pub async fn members(&self, linearizable: bool) -> Result<Vec<MemberInfo>, Error> {
+    pub async fn members(self, linearizable: bool) -> Result<Vec<MemberInfo>, Error> {
         if linearizable {
-            self.read_barrier().await?;
+            self.member.read_barrier().await?;
         }
         Ok(self.members_here())
     }
 
     /// The members according to the local table. Until this member has published its row, its own name and URLs come
     /// from its options.
-    pub(crate) fn members_here(&self) -> Vec<MemberInfo> {
+    pub(crate) fn members_here(self) -> Vec<MemberInfo> {
         let (mut infos, client_urls) = self
             .engine
             .look(|core| (core.member_table.infos(core.membership()), core.options.client_urls.clone()));
         let options = &self.engine.options;
-        if let Some(me) = infos.iter_mut().find(|info| info.id == self.id() && info.name.is_empty()) {
+        if let Some(me) = infos.iter_mut().find(|info| info.id == self.member.id() && info.name.is_empty()) {
             me.name.clone_from(&options.name);
             me.client_urls = client_urls;
             if me.peer_urls.is_empty() {
@@ -179,18 +126,24 @@ impl Member {
         infos
     }
 
+    /// The other members according to the local table.
+    pub(crate) fn others(self) -> impl Iterator<Item = MemberInfo> {
+        let me = self.member.id();
+        self.members_here().into_iter().filter(move |info| info.id != me)
+    }
+
     /// Adds a member. Returns it, with its new id, and all members.
     pub async fn member_add(
-        &self,
+        self,
         peer_urls: Vec<String>,
         is_learner: bool,
     ) -> Result<(MemberInfo, Vec<MemberInfo>), Error> {
         self.check_addition(is_learner)?;
-        self.read_barrier().await?;
+        self.member.read_barrier().await?;
         // A board that has just joined may only now have found out that it is a learner. It could forward the change,
         // but it could not report the result if the leader is the only voter (see `add`). A learner's own log does not
         // prove that an entry is committed.
-        if self.is_learner() {
+        if self.member.is_learner() {
             return Err(Error::IsLearner);
         }
         self.settled().await?;
@@ -213,7 +166,7 @@ impl Member {
     }
 
     /// The cluster's setting, or this member's own if there is none.
-    pub(crate) fn learners_max(&self) -> usize {
+    pub(crate) fn learners_max(self) -> usize {
         match self.engine.look(|core| core.member_table.cluster.learners_max) {
             0 => self.engine.options.learners_max,
             settled => settled as usize,
@@ -221,12 +174,12 @@ impl Member {
     }
 
     /// The current Unix time, or 0 if some members cannot read rows that contain a time.
-    pub(crate) fn since_s(&self) -> u64 {
+    pub(crate) fn since_s(self) -> u64 {
         if self.cluster_level() >= autopilot::LEVEL { autopilot::now_s() } else { 0 }
     }
 
     /// The metadata to attach to a log entry that changes a member's role.
-    fn role_change(&self) -> Bytes {
+    fn role_change(self) -> Bytes {
         match self.since_s() {
             0 => Bytes::default(),
             since_s => RoleChange { since_s, why: String::new() }.encode(),
@@ -234,14 +187,14 @@ impl Member {
     }
 
     /// Waits until the founder's settings are applied. No other board may join before that.
-    pub(crate) async fn settled(&self) -> Result<(), Error> {
+    pub(crate) async fn settled(self) -> Result<(), Error> {
         let settled = self.engine.until(|core| core.founding().is_none());
         within(self.engine.request_timeout(), settled).await.ok_or(Error::NotReady)
     }
 
     /// Adds a member. The addition of a second voter needs that voter's acknowledgement, but the voter can start only
     /// after this request returns. So, as in etcd, the first voter responds as soon as its own log has the entry.
-    async fn add(&self, id: NodeId, change: MembershipChange, info: Bytes) -> Result<(), Error> {
+    async fn add(self, id: NodeId, change: MembershipChange, info: Bytes) -> Result<(), Error> {
         self.settled().await?;
         let me = self.engine.identity.member;
         let is_second = matches!(change, MembershipChange::AddVoter(_))
@@ -258,12 +211,12 @@ impl Member {
     }
 
     /// Generates a random member id. etcd derives the id from the clock, but a board's clock may say 1970.
-    pub(crate) fn new_id(&self, peer_urls: &[String]) -> NodeId {
+    pub(crate) fn new_id(self, peer_urls: &[String]) -> NodeId {
         let drawn = fastrand::u64(..).to_be_bytes();
         NodeId(id_of(peer_urls.iter().map(String::as_bytes).chain([&drawn[..]])))
     }
 
-    pub async fn member_remove(&self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
+    pub async fn member_remove(self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
         self.known(id).await?;
         self.check_removal(id)?;
         self.change_members(MembershipChange::Remove(id), Bytes::default()).await?;
@@ -271,13 +224,13 @@ impl Member {
     }
 
     /// Returns whether this id belongs to a removed member.
-    pub fn was_removed(&self, id: NodeId) -> bool {
+    pub fn was_removed(self, id: NodeId) -> bool {
         self.engine.look(|core| core.membership().removed.contains(&id))
     }
 
-    pub async fn member_promote(&self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
+    pub async fn member_promote(self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
         // Only a leader knows whether a learner is caught up.
-        if !self.has_leader() {
+        if !self.member.health().has_leader() {
             return Err(Error::NoLeader);
         }
         self.known(id).await?;
@@ -286,23 +239,23 @@ impl Member {
         Ok(self.members_here())
     }
 
-    pub async fn member_update(&self, id: NodeId, peer_urls: Vec<String>) -> Result<Vec<MemberInfo>, Error> {
+    pub async fn member_update(self, id: NodeId, peer_urls: Vec<String>) -> Result<Vec<MemberInfo>, Error> {
         self.known(id).await?;
         if self.engine.look(|core| core.member_table.has_peer_url(&peer_urls, Some(id))) {
             return Err(Error::PeerUrlExists);
         }
-        self.propose(Command::UpdateMember { member: id, peer_urls }).await?;
+        self.member.propose(Command::UpdateMember { member: id, peer_urls }).await?;
         Ok(self.members_here())
     }
 
-    async fn known(&self, id: NodeId) -> Result<(), Error> {
-        self.read_barrier().await?;
+    async fn known(self, id: NodeId) -> Result<(), Error> {
+        self.member.read_barrier().await?;
         let is_known = self.engine.look(|core| core.membership().contains(id));
         if is_known { Ok(()) } else { Err(Error::MemberNotFound) }
     }
 
     /// With `--strict-reconfig-check`, as in etcd: no voter is added while too few voters have started.
-    fn check_addition(&self, is_learner: bool) -> Result<(), Error> {
+    fn check_addition(self, is_learner: bool) -> Result<(), Error> {
         if !self.engine.options.strict_reconfig {
             return Ok(());
         }
@@ -317,7 +270,7 @@ impl Member {
     }
 
     /// Like `check_addition`, but for a promotion. The promoted member counts as started.
-    fn check_promotion(&self, id: NodeId) -> Result<(), Error> {
+    fn check_promotion(self, id: NodeId) -> Result<(), Error> {
         let is_learner = self.engine.look(|core| core.is_learner(id));
         let (served, voters) = self.served(None);
         if is_learner && self.engine.options.strict_reconfig && served + 1 < majority_of(voters + 1) {
@@ -328,7 +281,7 @@ impl Member {
     }
 
     /// The `--strict-reconfig-check` for a removal: the remaining voters must still have a quorum.
-    fn check_removal(&self, id: NodeId) -> Result<(), Error> {
+    fn check_removal(self, id: NodeId) -> Result<(), Error> {
         let engine = &self.engine;
         let is_voter = engine.look(|core| core.is_voter(id));
         if !engine.options.strict_reconfig || !is_voter {
@@ -339,7 +292,7 @@ impl Member {
             return Err(Error::NotEnoughStartedMembers);
         }
         // Removing a member that is unreachable anyway costs nothing.
-        if id != self.id() && !engine.is_reached(id) {
+        if id != self.member.id() && !engine.is_reached(id) {
             return Ok(());
         }
         let is_there = |id: NodeId| id == engine.identity.member || engine.is_connected(id);
@@ -349,7 +302,7 @@ impl Member {
     }
 
     /// Returns the number of voters that have ever served, and the total number of voters. Both exclude `without`.
-    fn served(&self, without: Option<NodeId>) -> (usize, usize) {
+    fn served(self, without: Option<NodeId>) -> (usize, usize) {
         self.engine.look(|core| {
             let voters = core.membership().voters.iter();
             let voters: Vec<_> = voters.filter(|voter| Some(**voter) != without).collect();
@@ -361,11 +314,7 @@ impl Member {
 
     /// Proposes a membership change, and retries while Raft is busy. Raft accepts one change at a time, and none until
     /// the leader has committed an entry in its term. Both conditions clear quickly.
-    pub(crate) async fn change_members(
-        &self,
-        change: MembershipChange,
-        info: Bytes,
-    ) -> Result<(), Error> {
+    pub(crate) async fn change_members(self, change: MembershipChange, info: Bytes) -> Result<(), Error> {
         let give_up = Instant::now() + self.engine.request_timeout();
         loop {
             match self.try_change(change, info.clone()).await {
@@ -377,12 +326,22 @@ impl Member {
         }
     }
 
-    async fn try_change(&self, change: MembershipChange, info: Bytes) -> Result<(), Error> {
+    async fn try_change(self, change: MembershipChange, info: Bytes) -> Result<(), Error> {
         if self.engine.is_stopping() {
             return Err(Error::NoLeader);
         }
         let by = |slot| Proposer::new("change of the members", slot);
         self.engine.request(|slot| Ask::ChangeMembers(change, info, by(slot))).await.map(drop)
+    }
+
+    /// Is this the only member?
+    pub fn is_alone(self) -> bool {
+        self.engine.look(|core| core.is_alone())
+    }
+
+    /// The name of each member, by id. A name is empty if the member has not published it yet.
+    pub fn named_members(self) -> BTreeMap<NodeId, String> {
+        self.engine.look(|core| names(core).map(|(id, name)| (id, name.to_owned())).collect())
     }
 }
 

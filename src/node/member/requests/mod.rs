@@ -1,8 +1,8 @@
-//! The requests that clients and other members can make to a running member, mostly as methods on `Member`.
+//! The requests that clients and other members can make to a running member, as methods on `Member` and its handles.
 
 pub(super) mod console;
 pub(super) mod follow;
-mod health;
+pub(super) mod health;
 pub(super) mod hidden_keys;
 pub(super) mod key_checksum;
 pub(super) mod kv;

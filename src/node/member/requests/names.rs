@@ -1,6 +1,4 @@
-//! The names of this board and of the other members.
-
-use std::collections::BTreeMap;
+//! This member's identity: its id, name and role.
 
 use solder_base::types::NodeId;
 
@@ -11,15 +9,28 @@ impl Member {
         self.engine.written(|identity| identity.name.clone())
     }
 
-    /// The names of the other members, as far as this board knows.
-    pub fn other_names(&self) -> Vec<String> {
-        let others = self.members_here().into_iter().filter(|member| member.id != self.id());
-        others.map(|member| member.name).filter(|name| !name.is_empty()).collect()
+    /// This board's name, and its client URLs.
+    pub fn names(&self) -> Vec<String> {
+        let members = self.membership().members_here();
+        let told = members.into_iter().find(|info| info.id == self.id()).unwrap_or_default();
+        let settings = self.engine.options.client_urls.iter().cloned();
+        [self.name(), told.name].into_iter().chain(told.client_urls).chain(settings).collect()
     }
 
-    /// The name of each member, by id. A name is empty if the member has not published it yet.
-    pub fn named_members(&self) -> BTreeMap<NodeId, String> {
-        self.engine.look(|core| names(core).map(|(id, name)| (id, name.to_owned())).collect())
+    /// The id of this member.
+    pub fn id(&self) -> NodeId {
+        self.engine.identity.member
+    }
+
+    /// Is this member a learner?
+    pub fn is_learner(&self) -> bool {
+        self.engine.look(|core| core.is_learner(core.me()))
+    }
+
+    /// Returns whether this member is a learner that rejects client requests, as etcd's learners do. With autopilot,
+    /// learners serve clients like any other member.
+    pub fn only_listens(&self) -> bool {
+        self.is_learner() && self.engine.look(|core| core.member_table.cluster.voters_max == 0)
     }
 }
 

@@ -10,11 +10,7 @@ use crate::member::engine::handle::Member;
 
 impl Member {
     /// Applies `success` if all comparisons hold, and returns whether they did.
-    pub(crate) async fn change(
-        &self,
-        compare: Vec<Compare>,
-        success: Vec<TxnOp>,
-    ) -> Result<bool, Error> {
+    pub(crate) async fn change(&self, compare: Vec<Compare>, success: Vec<TxnOp>) -> Result<bool, Error> {
         let txn = TxnRequest { compare, success, failure: Vec::new() };
         Ok(txn_of(self.engine.propose(&Command::Txn(txn)).await?.outcome).succeeded)
     }

@@ -8,22 +8,22 @@ use solder_core::{
     replica::{Question, Reply},
 };
 
-use crate::member::engine::handle::Member;
+use crate::member::engine::handle::MembershipHandle;
 
-impl Member {
+impl MembershipHandle<'_> {
     /// The member that sends entries to this member. `None` if this member is the leader or has no leader.
-    pub fn source(&self) -> Option<NodeId> {
+    pub fn source(self) -> Option<NodeId> {
         self.engine.look(|core| core.replica.node().source())
     }
 
     /// The other members, each with the age of its position. Empty unless this member leads.
-    pub fn positions_here(&self) -> Vec<(Position, Duration)> {
+    pub fn positions_here(self) -> Vec<(Position, Duration)> {
         self.with_ages(self.engine.look(|core| core.replica.node().positions()))
     }
 
     /// Like `positions_here`, but asks the leader. Empty if there is no leader, or if the leader does not respond or
-    /// runs an older version.
-    pub async fn positions(&self) -> Vec<(Position, Duration)> {
+    /// runs version 0.1.
+    pub async fn positions(self) -> Vec<(Position, Duration)> {
         let other =
             self.engine.look(|core| core.leader().filter(|leader| core.replica.node().knows_relay(*leader)));
         let Some(leader) = other else { return self.positions_here() };
@@ -33,7 +33,7 @@ impl Member {
         }
     }
 
-    fn with_ages(&self, positions: Vec<Position>) -> Vec<(Position, Duration)> {
+    fn with_ages(self, positions: Vec<Position>) -> Vec<(Position, Duration)> {
         let tick = self.engine.look(|core| core.options.heartbeat);
         positions
             .into_iter()

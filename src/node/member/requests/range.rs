@@ -19,7 +19,10 @@ use solder_base::{
 use solder_core::store::{HashAt, RangeCursor, RangeSlice, ReadError, Record, RevRecord, SliceLimits};
 
 use crate::member::{
-    engine::{event_loop::Engine, handle::Member},
+    engine::{
+        event_loop::Engine,
+        handle::{MaintenanceHandle, Member},
+    },
     threads::{pins::Pin, store_thread::StoreThread},
 };
 
@@ -280,10 +283,12 @@ impl Member {
         // If it is missing, the caller has dropped its `Applied`, or waited too long.
         sliced.read.flatten().map(|found| (found, share)).ok_or(Error::Timeout)
     }
+}
 
+impl MaintenanceHandle<'_> {
     /// The hash of all keys at `revision`, or at the current revision if it is 0. The revision is pinned and read in
     /// slices.
-    pub async fn hash_kv(&self, revision: Revision) -> Result<HashAt, Error> {
+    pub async fn hash_kv(self, revision: Revision) -> Result<HashAt, Error> {
         let begin = self.engine.query_newest(move |store_thread| {
             let cursor = store_thread.store().hash_at(revision)?;
             let pin = store_thread.pin(cursor.pinned());

@@ -1,24 +1,40 @@
-//! Client requests for snapshots and defragmentation.
+//! etcd's maintenance requests: snapshots, defragmentation, alarms, leadership transfer and status.
 
 use std::rc::Rc;
 
-use solder_base::types::Error;
+use solder_base::{
+    signal::within,
+    types::{AlarmKind, AlarmRequest, Command, Error, NodeId, Outcome, Term},
+};
 use solder_core::snapshot::{self, Content, SnapshotCursor};
 
 use crate::member::{
     engine::{
         event_loop::{Ask, Engine},
-        handle::Member,
+        handle::MaintenanceHandle,
     },
     threads::{pins::Pin, reply::Reply, store_thread::StoreJob},
 };
 
 const PIECE_BYTES: usize = 32 << 10;
 
-impl Member {
+/// The response to etcd's status request.
+pub struct Status {
+    pub db_size_bytes: u64,
+    pub db_in_use_bytes: u64,
+    pub quota_bytes: u64,
+    pub leader: Option<NodeId>,
+    pub raft_index: u64,
+    pub applied_index: u64,
+    pub term: Term,
+    pub is_learner: bool,
+    pub alarms: Vec<(NodeId, AlarmKind)>,
+}
+
+impl MaintenanceHandle<'_> {
     /// Releases unused disk space, and returns when that is done. Writes continue in the meantime. The error is a
     /// message for the operator.
-    pub async fn defragment(&self) -> Result<(), String> {
+    pub async fn defragment(self) -> Result<(), String> {
         if self.engine.is_stopping() {
             return Err(Error::NoLeader.to_string());
         }
@@ -29,14 +45,14 @@ impl Member {
 
     /// Checks whether `proof` was made with this cluster's CA key (`CaCopy::proof`). Returns `None` if this member does
     /// not have the key.
-    pub fn is_of_ca(&self, proof: &[u8]) -> Option<bool> {
+    pub fn is_of_ca(self, proof: &[u8]) -> Option<bool> {
         let cluster = self.engine.identity.cluster;
         self.engine.trust.borrow().as_ref().and_then(|tls| tls.is_of_ca(cluster, proof))
     }
 
     /// Starts a snapshot of the current store, to be read in chunks. Include keys that are hidden from clients only
     /// after `is_of_ca` has returned true.
-    pub async fn snapshot(&self, content: Content) -> Result<SnapshotReader, Error> {
+    pub async fn snapshot(self, content: Content) -> Result<SnapshotReader, Error> {
         let begin = self.engine.query(move |store_thread| {
             let cursor = SnapshotCursor::begin_with(store_thread.store(), content)?;
             let pin = store_thread.pin(cursor.pinned());
@@ -45,6 +61,55 @@ impl Member {
         let rest = begin.await?;
         let remaining_bytes = rest.cursor.remaining_bytes();
         Ok(SnapshotReader { engine: self.engine.clone(), rest: Some(rest), remaining_bytes })
+    }
+
+    /// Returns the alarm that was changed, if any.
+    pub async fn change_alarm(self, request: AlarmRequest) -> Result<Option<AlarmRequest>, Error> {
+        match self.member.propose(Command::Alarm(request)).await?.outcome {
+            Outcome::Alarm { touched, .. } => Ok(touched),
+            outcome => unreachable!("an alarm led to {outcome:?}"),
+        }
+    }
+
+    pub async fn alarms(self) -> Result<Vec<(NodeId, AlarmKind)>, Error> {
+        self.member.read_barrier().await?;
+        Ok(self.engine.look(|core| core.active_alarms()))
+    }
+
+    /// Transfers leadership and waits until `to` is the leader. Fails with `NotLeader` unless this member is the
+    /// leader.
+    pub async fn transfer_leadership(self, to: NodeId) -> Result<(), Error> {
+        if !self.engine.look(|core| core.is_leader()) {
+            return Err(Error::NotLeader);
+        }
+        if !self.engine.look(|core| core.is_voter(to)) {
+            return Err(Error::BadLeaderTransferee);
+        }
+        if to == self.member.id() {
+            return Ok(());
+        }
+        self.engine.request(|slot| Ask::TransferLeader(Some(to), slot)).await?;
+        // The transfer ends after one election timeout. Another election may follow, which any member can win.
+        let no_longer = 2 * self.engine.look(|core| core.options.election);
+        let led = self.engine.until(|core| core.leader() == Some(to));
+        within(no_longer, led).await.ok_or(Error::TransferTimeout)
+    }
+
+    pub async fn status(self) -> Result<Status, Error> {
+        Ok(self.engine.look(|core| {
+            let (node, figures) = (core.replica.node(), core.figures());
+            Status {
+                db_size_bytes: figures.db_file_bytes,
+                db_in_use_bytes: figures.db_used_bytes,
+                quota_bytes: figures.quota_bytes,
+                leader: node.leader(),
+                raft_index: node.commit().0,
+                applied_index: core.storage.positions.applied.0,
+                term: node.term(),
+                is_learner: core.is_learner(core.me()),
+                alarms: core.active_alarms(),
+            }
+        }))
     }
 }
 

@@ -2,7 +2,6 @@
 //! authenticates as a user with a login token.
 
 use std::{
-    cell::Cell,
     rc::Rc,
     time::{Duration, Instant},
 };
@@ -11,49 +10,39 @@ use solder_base::types::{AuthChange, AuthState, Command, Error};
 use solder_core::replica::{Question, Reply};
 
 use crate::member::engine::{
-    handle::Member,
+    handle::AuthHandle,
     logins::{Login, make_token, maker},
 };
 
 /// How long to wait for the feature level that supports users. A newly started cluster needs a moment to set its level.
 const LEVEL_WITHIN: Duration = Duration::from_secs(3);
 
-impl Member {
+impl AuthHandle<'_> {
     /// Users and roles, as this board knows them.
-    pub fn users(&self) -> Rc<AuthState> {
+    pub fn users(self) -> Rc<AuthState> {
         self.engine.look(|core| core.member_table.users.clone())
     }
 
     /// Like `users`, but linearizable: includes every change that was acknowledged before this call.
-    pub async fn newest_users(&self) -> Result<Rc<AuthState>, Error> {
-        self.read_barrier().await?;
+    pub async fn newest_users(self) -> Result<Rc<AuthState>, Error> {
+        self.member.read_barrier().await?;
         Ok(self.users())
     }
 
-    pub async fn change_users(&self, change: AuthChange) -> Result<(), Error> {
+    pub async fn change_users(self, change: AuthChange) -> Result<(), Error> {
         let command = Command::Auth(change);
         self.engine.until_within(LEVEL_WITHIN, |core| core.is_known_to_all(&command)).await;
-        self.propose_for_client(&command).await.map(drop)
-    }
-
-    /// A handle for one client's requests. Its writes are rejected until `allow` is called.
-    pub fn for_client(&self) -> Member {
-        Member { engine: self.engine.clone(), allowed_at: Cell::new(Some(0)) }
-    }
-
-    /// Allows this handle's writes while the auth revision equals `auth_revision`. `None` allows them at any revision.
-    pub fn allow(&self, auth_revision: Option<u64>) {
-        self.allowed_at.set(auth_revision);
+        self.member.propose_for_client(&command).await.map(drop)
     }
 
     /// Returns once the condition no longer holds for the users and roles that this board knows. Cancel-safe.
-    pub async fn while_users(&self, holds: impl Fn(&AuthState) -> bool) {
+    pub async fn while_users(self, holds: impl Fn(&AuthState) -> bool) {
         self.until_accesses(|core| !holds(&core.member_table.users)).await;
     }
 
     /// Issues a token for a user whose password has been verified. The token expires after `ttl` without use.
-    pub fn log_in(&self, login: Login, ttl: Duration) -> String {
-        let token = make_token(self.id());
+    pub fn log_in(self, login: Login, ttl: Duration) -> String {
+        let token = make_token(self.member.id());
         self.engine.logins.borrow_mut().add(token.clone(), login, ttl, Instant::now());
         token
     }
@@ -61,11 +50,11 @@ impl Member {
     /// Looks up the login for a token. A token from another member is verified with that member once, and then cached
     /// until it is unused for `ttl`. Returns `None` if the token is invalid or expired, or if its issuer is
     /// unreachable.
-    pub async fn login(&self, token: &str, ttl: Duration) -> Option<Login> {
+    pub async fn login(self, token: &str, ttl: Duration) -> Option<Login> {
         if let Some(login) = self.login_here(token) {
             return Some(login);
         }
-        let maker = maker(token).filter(|maker| *maker != self.id())?;
+        let maker = maker(token).filter(|maker| *maker != self.member.id())?;
         if !self.engine.look(|core| core.membership().contains(maker)) {
             return None;
         }
@@ -77,7 +66,7 @@ impl Member {
     }
 
     /// Is this the key or the name of a member? Members whose keys are not known here are recognized by name.
-    pub fn is_of_member(&self, key: &[u8; 32], name: &str) -> bool {
+    pub fn is_of_member(self, key: &[u8; 32], name: &str) -> bool {
         self.engine.look(|core| {
             let members = core.membership().members();
             let mut rows = members.filter_map(|id| core.member_table.row(id));
@@ -85,12 +74,12 @@ impl Member {
         })
     }
 
-    fn login_here(&self, token: &str) -> Option<Login> {
+    fn login_here(self, token: &str) -> Option<Login> {
         self.engine.logins.borrow_mut().used(token, Instant::now())
     }
 
     /// The response to another member that wants to verify a token issued by this member.
-    pub(super) fn reply_of_login(&self, token: &str) -> Reply {
+    pub(super) fn reply_of_login(self, token: &str) -> Reply {
         Reply::Login(self.login_here(token).map(|login| (login.user, login.at)))
     }
 }

@@ -84,7 +84,7 @@ fn renamed(
             let name = if is_taken(now) { other } else { now.clone() };
             Some((name, Some(now.clone())))
         }
-        // Data directories from older versions do not have this field.
+        // Data directories from early builds of 0.1.0 do not have this field.
         None => {
             let goes_by_host = [now, &other].contains(&&identity.name);
             goes_by_host.then(|| (identity.name.clone(), Some(now.clone())))

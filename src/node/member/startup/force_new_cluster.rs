@@ -26,7 +26,6 @@ use solder_control::device::{Action, DEVICES, DeviceName, Level, Part};
 use solder_core::{
     snapshot::{self, SnapshotError},
     store::{Applying, Backend, Lmdb, RevRecord, Store},
-    wal,
 };
 
 use super::{
@@ -237,7 +236,7 @@ fn make_log(options: &Options, dir: &DataDir, member: NodeId, store: &Store) -> 
     unless_missing(fs::remove_dir_all(&path))
         .map_err(|error| io_error(&path, "cannot be removed", &error))?;
     sync_directory(dir.path()).map_err(|error| io_error(dir.path(), "cannot be synced", &error))?;
-    let wal = wal::Options { segment_bytes: options.wal_segment_bytes, cluster, member, bugs: options.bugs };
+    let wal = options.wal(cluster, member);
     let applied: EntryId = store.applied();
     let made = snapshot::make_log(open_disk(&path)?, wal, store.membership(), applied, fastrand::Rng::new());
     Ok(made?)

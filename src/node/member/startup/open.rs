@@ -157,12 +157,7 @@ pub(super) fn open_log<D: Disk>(
     disk: D,
     rng: &mut fastrand::Rng,
 ) -> Result<(Wal<D>, boot::Boot), OpenError> {
-    let wal_options = wal::Options {
-        segment_bytes: options.wal_segment_bytes,
-        cluster: identity.cluster,
-        member: identity.member,
-        bugs: options.bugs,
-    };
+    let wal_options = options.wal(identity.cluster, identity.member);
     let known = wal::Known {
         applied: store.applied().index,
         catching_up: store.receive_mark().is_some(),
@@ -343,10 +338,10 @@ impl Opened {
         let tasks = future::or(tasks, tokens::seal_when_possible(member.clone()));
         let own = member.clone();
         let tasks = async move {
-            let tasks = future::or(tasks, own.renew_when_asked());
-            let tasks = future::or(tasks, own.tend_https_ca());
-            let tasks = future::or(tasks, own.watch_accesses());
-            future::or(tasks, own.tell_own_access()).await
+            let tasks = future::or(tasks, own.certificates().renew_when_asked());
+            let tasks = future::or(tasks, own.certificates().tend_https_ca());
+            let tasks = future::or(tasks, own.auth().watch_accesses());
+            future::or(tasks, own.auth().tell_own_access()).await
         };
         (member, future::or(event_loop::run(engine), Apart::new(future::or(answers, tasks))))
     }

@@ -10,28 +10,26 @@ use std::{
 
 /// The time of one thread's most recent progress.
 #[derive(Clone)]
-pub(crate) struct Beat(Arc<Inner>);
-
-struct Inner {
+pub(crate) struct Beat {
     since: Instant,
-    moved_at_ms: AtomicU64,
+    moved_at_ms: Arc<AtomicU64>,
 }
 
 impl Beat {
     pub(crate) fn new() -> Beat {
-        Beat(Arc::new(Inner { since: Instant::now(), moved_at_ms: AtomicU64::new(0) }))
+        Beat { since: Instant::now(), moved_at_ms: Arc::default() }
     }
 
     pub(crate) fn moved(&self) {
-        self.0.moved_at_ms.store(self.now_ms(), Ordering::Relaxed);
+        self.moved_at_ms.store(self.now_ms(), Ordering::Relaxed);
     }
 
     fn age(&self) -> Duration {
-        Duration::from_millis(self.now_ms().saturating_sub(self.0.moved_at_ms.load(Ordering::Relaxed)))
+        Duration::from_millis(self.now_ms().saturating_sub(self.moved_at_ms.load(Ordering::Relaxed)))
     }
 
     fn now_ms(&self) -> u64 {
-        self.0.since.elapsed().as_millis() as u64
+        self.since.elapsed().as_millis() as u64
     }
 }
 

@@ -61,14 +61,8 @@ impl Pins {
 
 /// Keeps history pinned as long as it exists and is used.
 pub(crate) struct Pin {
-    id: PinId,
+    pub(super) id: PinId,
     mailbox: Arc<Mailbox<StoreJob>>,
-}
-
-impl Pin {
-    pub(crate) fn id(&self) -> PinId {
-        self.id
-    }
 }
 
 impl Drop for Pin {

@@ -183,7 +183,7 @@ impl StoreThread {
 
     /// Marks the pin as recently used. Fails if it has expired.
     pub(crate) fn touch(&mut self, pin: &Pin) -> Result<(), ReadError> {
-        if self.pins.touch(pin.id(), Instant::now()) { Ok(()) } else { Err(Error::Timeout.into()) }
+        if self.pins.touch(pin.id, Instant::now()) { Ok(()) } else { Err(Error::Timeout.into()) }
     }
 
     pub(crate) fn report(&self, report: Report) {

@@ -134,8 +134,7 @@ impl<D: Disk> LogThread<D> {
             LogJob::Release(index) => self.wal.release(index),
             // This thread may already have waited for the filler that sent this job, and started a new one.
             LogJob::Filled if self.filler.as_ref().is_some_and(Filler::is_done) => self.take_segment(),
-            LogJob::Filled => {}
-            LogJob::Beat => {}
+            LogJob::Filled | LogJob::Beat => {}
         }
     }
 

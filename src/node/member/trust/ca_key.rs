@@ -15,7 +15,10 @@ use solder_base::{logging::Reminder, signal::within, types::NodeId};
 use solder_core::replica::{Question, Reply};
 
 use crate::{
-    member::engine::{core::Core, handle::Member},
+    member::engine::{
+        core::Core,
+        handle::{CertificateHandle, Member},
+    },
     peer::BoardTls,
 };
 
@@ -32,14 +35,14 @@ const SILENT_FOR: Duration = Duration::from_secs(10);
 pub(crate) async fn fetch_when_needed<T>(member: Member) -> T {
     let mut lacking: Option<(Instant, Reminder<String>)> = None;
     loop {
-        member.tell_who_gives();
-        within(LOOK_EVERY, member.until_it_votes()).await;
-        if member.lacks_ca_key() {
-            member.make_up_for_key(&mut lacking).await
+        member.certificates().tell_who_gives();
+        within(LOOK_EVERY, member.certificates().until_it_votes()).await;
+        if member.certificates().lacks_ca_key() {
+            member.certificates().make_up_for_key(&mut lacking).await
         } else {
             lacking = None
         }
-        member.go_on_with_renewal().await;
+        member.certificates().go_on_with_renewal().await;
     }
 }
 
@@ -54,31 +57,31 @@ pub(crate) async fn give_to_learners<T>(member: Member) -> T {
     }
 }
 
-impl Member {
+impl CertificateHandle<'_> {
     /// Waits until this member becomes a voter, so that it can fetch the key immediately. If all holders of the key
     /// were lost first, no board could ever join again.
-    async fn until_it_votes(&self) {
-        let me = self.id();
+    async fn until_it_votes(self) {
+        let me = self.member.id();
         let votes = |core: &mut Core| core.is_voter(me);
         if self.engine.look(votes) { future::pending().await } else { self.engine.until(votes).await }
     }
 
     /// Tells autopilot whether this board can send the key. Only then does autopilot wait for learners to have it.
-    fn tell_who_gives(&self) {
+    fn tell_who_gives(self) {
         let gives = self.engine.has_ca_key();
         self.engine.look(|core| core.set_gives_key(gives));
     }
 
-    fn could_have_ca_key(&self) -> bool {
+    fn could_have_ca_key(self) -> bool {
         let lacks = |tls: &BoardTls| tls.has_certificate() && !tls.has_ca_key();
         self.engine.trust.borrow().as_ref().is_some_and(lacks)
     }
 
-    pub(crate) fn lacks_ca_key(&self) -> bool {
-        self.could_have_ca_key() && self.engine.look(|core| core.is_voter(self.id()))
+    pub(crate) fn lacks_ca_key(self) -> bool {
+        self.could_have_ca_key() && self.engine.look(|core| core.is_voter(self.member.id()))
     }
 
-    async fn make_up_for_key(&self, lacking: &mut Option<(Instant, Reminder<String>)>) {
+    async fn make_up_for_key(self, lacking: &mut Option<(Instant, Reminder<String>)>) {
         let (since, reminder) = lacking.get_or_insert_with(|| (Instant::now(), Reminder::after(SILENT_FOR)));
         if let Err(trouble) = self.fetch_ca_key(None).await {
             log::debug!("no member has sent the CA key: {trouble}");
@@ -89,7 +92,7 @@ impl Member {
     }
 
     /// Handles the leader's notice that this board is about to be promoted. Returns whether the board now has the key.
-    pub(crate) async fn takes_ca_key(&self, leader: NodeId) -> bool {
+    pub(crate) async fn takes_ca_key(self, leader: NodeId) -> bool {
         if self.could_have_ca_key()
             && let Err(trouble) = self.fetch_ca_key(Some(leader)).await
         {
@@ -99,7 +102,7 @@ impl Member {
     }
 
     /// Fetches the key from the member `from`, or from any voter if it is `None`.
-    pub(crate) async fn fetch_ca_key(&self, from: Option<NodeId>) -> Result<(), String> {
+    pub(crate) async fn fetch_ca_key(self, from: Option<NodeId>) -> Result<(), String> {
         let (key, for_https) = self.engine.with_peers(|peers| Ok(peers.ask_ca_key(from)))?.await?;
         let keep = move |tls: &mut BoardTls| {
             tls.keep_ca_key(&key)?;

@@ -7,8 +7,8 @@
 //!   each member installs the CA and gets a new HTTPS certificate; voters also fetch the key (`ca_key`)
 //! ```
 //!
-//! The rows are stored with the access tokens, so all members see changes immediately. Older versions skip these rows
-//! and never agree.
+//! The rows are stored with the access tokens, so all members see changes immediately. Version 0.1 skips these rows
+//! and never agrees.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::{
         board::secret::draw,
         engine::{
             core::Core,
-            handle::Member,
+            handle::CertificateHandle,
             https_ca::{HttpsCa, ROW, Row},
         },
         requests::own_keys::{delete, put},
@@ -43,10 +43,10 @@ enum Step {
     Tell(Bytes),
 }
 
-impl Member {
+impl CertificateHandle<'_> {
     /// Requests a new HTTPS CA, which the leader creates once all members have agreed. Returns false if the cluster has
     /// no CA.
-    pub async fn want_https_ca(&self) -> Result<bool, Error> {
+    pub async fn want_https_ca(self) -> Result<bool, Error> {
         if self.engine.trust.borrow().as_ref().is_none_or(|tls| tls.pin().is_none()) {
             return Ok(false);
         }
@@ -54,18 +54,18 @@ impl Member {
         self.write_row(&row, Vec::new()).await.map(|()| true)
     }
 
-    fn https_ca_row(&self) -> Row {
+    fn https_ca_row(self) -> Row {
         let row = self.engine.look(|core| core.accesses.https_ca().row.clone());
         Row { cluster: self.engine.identity.cluster.to_string(), ..row }
     }
 
-    async fn write_row(&self, row: &Row, others: Vec<TxnOp>) -> Result<(), Error> {
+    async fn write_row(self, row: &Row, others: Vec<TxnOp>) -> Result<(), Error> {
         let value: Bytes = serde_json::to_vec(row).expect("text").into();
         let put = put(format!("{ACCESSES}{ROW}"), value, LeaseId::NONE);
-        self.change(Vec::new(), [others, vec![put]].concat()).await.map(drop)
+        self.member.change(Vec::new(), [others, vec![put]].concat()).await.map(drop)
     }
 
-    fn step(&self, core: &Core) -> Option<Step> {
+    fn step(self, core: &Core) -> Option<Step> {
         let HttpsCa { row, certificate, .. } = core.accesses.https_ca();
         if row.wanted.is_empty() && certificate.is_empty() && !core.is_leader() {
             return None;
@@ -75,7 +75,7 @@ impl Member {
         let known = core.accesses.https_ca();
         let mut members = core.membership().members();
         match tls.https_ca() {
-            _ if !row.wanted.is_empty() && !known.has_agreed(self.id()) => {
+            _ if !row.wanted.is_empty() && !known.has_agreed(self.member.id()) => {
                 Some(Step::Agree(row.wanted.clone()))
             }
             _ if !row.wanted.is_empty() => {
@@ -91,7 +91,7 @@ impl Member {
     }
 
     /// Background task that performs this member's steps in replacing the CA.
-    pub(crate) async fn tend_https_ca<T>(&self) -> T {
+    pub(crate) async fn tend_https_ca<T>(self) -> T {
         loop {
             let step = self.engine.find_at_a_tick(|core| self.step(core)).await;
             if let Err(error) = self.take(step).await {
@@ -101,12 +101,15 @@ impl Member {
         }
     }
 
-    async fn take(&self, step: Step) -> Result<(), String> {
+    async fn take(self, step: Step) -> Result<(), String> {
         let told = match step {
             Step::Agree(wanted) => {
-                let row =
-                    put(format!("{ACCESSES}{ROW}.{}", self.id()), wanted.into_bytes().into(), LeaseId::NONE);
-                self.change(Vec::new(), vec![row]).await.map(drop)
+                let row = put(
+                    format!("{ACCESSES}{ROW}.{}", self.member.id()),
+                    wanted.into_bytes().into(),
+                    LeaseId::NONE,
+                );
+                self.member.change(Vec::new(), vec![row]).await.map(drop)
             }
             Step::Make => {
                 let ca = self.with_board_tls(BoardTls::renew_https_ca).await?;
@@ -125,7 +128,7 @@ impl Member {
         told.map_err(|error| error.to_string())
     }
 
-    async fn tell_https_ca(&self, ca: &[u8]) -> Result<(), Error> {
+    async fn tell_https_ca(self, ca: &[u8]) -> Result<(), Error> {
         let agreed = delete(KeyRange::prefix(format!("{ACCESSES}{ROW}.").as_bytes()));
         let row = Row { wanted: String::new(), certificate: hex(ca), ..self.https_ca_row() };
         self.write_row(&row, vec![agreed]).await
@@ -133,7 +136,7 @@ impl Member {
 
     /// Changes this board's keys on the disk.
     pub(super) async fn with_board_tls<T: Send + 'static>(
-        &self,
+        self,
         change: impl FnOnce(&mut BoardTls) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
         // The lock prevents a concurrent renewal of this board's key.

@@ -17,7 +17,12 @@ use solder_base::types::{Bytes, Command, Error, KeyRange, LeaseId, MemberRow, No
 
 use crate::{
     member::{
-        engine::{accesses::RENEWAL, core::Core, event_loop::Engine, handle::Member},
+        engine::{
+            accesses::RENEWAL,
+            core::Core,
+            event_loop::Engine,
+            handle::{CertificateHandle, Member},
+        },
         requests::own_keys::{delete, put},
         threads::access_feed::ACCESSES,
     },
@@ -38,14 +43,14 @@ pub enum RenewalError {
     Failed(Error),
 }
 
-impl Member {
+impl CertificateHandle<'_> {
     /// Makes a new key for this member. Returns its SHA-256 once the member table has it.
-    pub async fn renew_key(&self) -> Result<Bytes, RenewalError> {
+    pub async fn renew_key(self) -> Result<Bytes, RenewalError> {
         let refused = RenewalError::Refused;
         let place = self.engine.opening.lock_arc().await;
         self.check_renewal()?;
         // A member that was removed, or cannot reach the others, fails here, before anything has changed.
-        self.read_barrier().await?;
+        self.member.read_barrier().await?;
         let dir = self.engine.tls_dir();
         let begun = smol::unblock(move || BoardTls::begin_renewal(&dir).map(|begun| (begun, place)));
         let ((board, next), place) = begun.await.map_err(refused)?;
@@ -65,8 +70,8 @@ impl Member {
     }
 
     /// Asks the member `id` to renew its key, and returns the SHA-256 of the new key.
-    pub async fn renew_key_of(&self, id: NodeId) -> Result<Bytes, RenewalError> {
-        if id == self.id() {
+    pub async fn renew_key_of(self, id: NodeId) -> Result<Bytes, RenewalError> {
+        if id == self.member.id() {
             return self.renew_key().await;
         }
         let key_of = |core: &Core| core.member_table.row(id).map(|row| row.key.clone());
@@ -74,13 +79,13 @@ impl Member {
             return Err(Error::MemberNotFound.into());
         };
         let row = renewal_key(id);
-        self.change(Vec::new(), vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
+        self.member.change(Vec::new(), vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
         let refusal = |core: &Core| core.accesses.renewal(id).filter(|why| !why.is_empty()).cloned();
         let ended = |core: &mut Core| key_of(core).as_ref() != Some(&before) || refusal(core).is_some();
         self.engine.until_within(ANSWERED_WITHIN, ended).await;
         let (key, why) = self.engine.look(|core| (key_of(core), refusal(core)));
         // Delete the request, so that an offline member does not act on it when it returns much later.
-        self.change(Vec::new(), vec![delete(KeyRange::single(&*row))]).await?;
+        self.member.change(Vec::new(), vec![delete(KeyRange::single(&*row))]).await?;
         match (key, why) {
             (Some(key), _) if key != before => Ok(key),
             (_, Some(why)) => Err(RenewalError::Refused(String::from_utf8_lossy(&why).into_owned())),
@@ -94,12 +99,15 @@ impl Member {
     }
 
     /// Background task that renews the key when another member requests it.
-    pub(crate) async fn renew_when_asked<T>(&self) -> T {
-        let me = self.id();
+    pub(crate) async fn renew_when_asked<T>(self) -> T {
+        let me = self.member.id();
         loop {
-            self.until_accesses(|core| core.accesses.renewal(me).is_some_and(|why| why.is_empty())).await;
+            let is_requested = |core: &Core| core.accesses.renewal(me).is_some_and(|why| why.is_empty());
+            self.member.auth().until_accesses(is_requested).await;
             let told = match self.renew_key().await {
-                Ok(_) => self.change(Vec::new(), vec![delete(KeyRange::single(&*renewal_key(me)))]).await,
+                Ok(_) => {
+                    self.member.change(Vec::new(), vec![delete(KeyRange::single(&*renewal_key(me)))]).await
+                }
                 Err(error) => {
                     let why = match error {
                         RenewalError::Refused(why) => why,
@@ -107,7 +115,7 @@ impl Member {
                     };
                     log::warn!("another board has asked this one to renew its key, which failed: {why}");
                     let why = put(renewal_key(me), why.into_bytes().into(), LeaseId::NONE);
-                    self.change(Vec::new(), vec![why]).await
+                    self.member.change(Vec::new(), vec![why]).await
                 }
             };
             if let Err(error) = told {
@@ -117,7 +125,7 @@ impl Member {
         }
     }
 
-    fn check_renewal(&self) -> Result<(), RenewalError> {
+    fn check_renewal(self) -> Result<(), RenewalError> {
         let refused = |why: &str| Err(RenewalError::Refused(why.into()));
         if !self.engine.trust.borrow().as_ref().is_some_and(BoardTls::has_certificate) {
             return refused(
@@ -128,7 +136,7 @@ impl Member {
         if self.engine.look(|core| core.member_table.cluster.forming != 0) {
             return refused("this cluster is being founded: renew keys once all its boards have joined");
         }
-        let command = identify(self, Bytes::new());
+        let command = identify(self.member, Bytes::new());
         if self.engine.look(|core| core.is_known_to_all(&command)) {
             Ok(())
         } else {
@@ -137,13 +145,13 @@ impl Member {
     }
 
     /// Signs the new key locally if this board has the CA key. Otherwise asks a voter to sign it.
-    async fn certified(&self, board: BoardTls, next: NextKey) -> Result<(BoardTls, NextKey, Bytes), String> {
+    async fn certified(self, board: BoardTls, next: NextKey) -> Result<(BoardTls, NextKey, Bytes), String> {
         if !board.has_ca_key() {
             let asked = self.engine.with_peers(|peers| Ok(peers.ask_certificate(next.public_key())))?;
             let certificate = asked.await?;
             return Ok((board, next, certificate));
         }
-        let me = self.id();
+        let me = self.member.id();
         let signed = smol::unblock(move || {
             let certificate = board.certify(&next.public_key(), me)?;
             Ok((board, next, certificate))
@@ -152,10 +160,10 @@ impl Member {
     }
 
     /// Finishes an interrupted renewal.
-    pub(super) async fn go_on_with_renewal(&self) {
+    pub(super) async fn go_on_with_renewal(self) {
         let Some(_place) = self.engine.opening.try_lock_arc() else { return };
         self.engine.take_renewed();
-        if self.has_leader()
+        if self.member.health().has_leader()
             && let Err(error) = self.tell_key().await
         {
             log::debug!("cannot register this board's key with the cluster yet: {error}");
@@ -163,12 +171,12 @@ impl Member {
     }
 
     /// Puts this board's key into the member table.
-    async fn tell_key(&self) -> Result<(), Error> {
-        let me = self.id();
+    async fn tell_key(self) -> Result<(), Error> {
+        let me = self.member.id();
         let Some(key) = self.engine.own_key() else { return Ok(()) };
         let listed = self.engine.look(|core| core.member_table.row(me).map(|row| row.key.clone()));
         let Some(old) = listed.filter(|listed| *listed != key) else { return Ok(()) };
-        self.engine.propose(&identify(self, key.clone())).await?;
+        self.engine.propose(&identify(self.member, key.clone())).await?;
         let hash = hex(&key);
         if old.is_empty() {
             log::info!("this board's TLS key is registered with the cluster: SHA-256 {hash}")

@@ -17,7 +17,7 @@ use solder_client::rpc::conditions::HTTPS_NO_CERTIFICATE;
 use crate::{
     member::{
         board::addresses::{addresses, distinct},
-        engine::handle::Member,
+        engine::handle::CertificateHandle,
     },
     peer::{BoardTls, ListenerRequest, ListenerTls},
 };
@@ -26,15 +26,15 @@ use crate::{
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// The minimum interval between attempts to replace a certificate that only strict clients reject. The signing voter
-/// may run an older version, which would issue the same kind again.
+/// may run version 0.1, which would issue the same kind again.
 const IMPROVE_EVERY: Duration = Duration::from_secs(600);
 
 /// The loopback names, which every certificate includes.
 const HERE: [&str; 2] = ["localhost", "127.0.0.1"];
 
-impl Member {
+impl CertificateHandle<'_> {
     /// Keeps the HTTPS certificate up to date, and calls `use_it` with each new TLS configuration.
-    pub async fn keep_listener_certificate<T>(&self, mut use_it: impl FnMut(Arc<ServerConfig>)) -> T {
+    pub async fn keep_listener_certificate<T>(self, mut use_it: impl FnMut(Arc<ServerConfig>)) -> T {
         let clock = Clock(SystemTime::now);
         let mut used: Option<Vec<String>> = None;
         let mut asked = None;
@@ -54,7 +54,7 @@ impl Member {
                 Ok(Some(config)) => {
                     use_it(config);
                     used = Some(names);
-                    self.clear(HTTPS_NO_CERTIFICATE);
+                    self.member.health().clear(HTTPS_NO_CERTIFICATE);
                 }
                 Ok(None) => {}
                 Err(why) => {
@@ -63,7 +63,7 @@ impl Member {
                         log::warn!("{text}");
                         told = Some(text.clone());
                     }
-                    self.report(
+                    self.member.health().report(
                         HTTPS_NO_CERTIFICATE.with(
                             text,
                             "check that a voter is online, and that this board's disk is not full",
@@ -76,10 +76,10 @@ impl Member {
     }
 
     /// Returns the names and addresses that clients may use to reach this board.
-    fn listener_names(&self) -> Vec<String> {
+    fn listener_names(self) -> Vec<String> {
         let host = host_name();
         let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
-        let own = [short(&host), host.to_ascii_lowercase(), short(&self.name())];
+        let own = [short(&host), host.to_ascii_lowercase(), short(&self.member.name())];
         let named = own.iter().flat_map(|name| {
             if name.contains('.') { vec![name.clone()] } else { vec![name.clone(), format!("{name}.local")] }
         });
@@ -91,7 +91,7 @@ impl Member {
     /// Returns a new TLS configuration, or `None` if the one in use is still good. `asked` is the time of the last
     /// signing request.
     async fn listener_certificate(
-        &self,
+        self,
         names: Vec<String>,
         now_s: u64,
         is_used: bool,
@@ -135,11 +135,7 @@ impl Member {
     }
 
     /// Signs locally with `board`, which is set if this board holds the CA key. Otherwise asks a voter.
-    async fn sign_listener(
-        &self,
-        board: Option<BoardTls>,
-        request: ListenerRequest,
-    ) -> Result<Bytes, String> {
+    async fn sign_listener(self, board: Option<BoardTls>, request: ListenerRequest) -> Result<Bytes, String> {
         match board {
             Some(board) => smol::unblock(move || board.certify_listener(&request)).await,
             None => self.engine.with_peers(|peers| Ok(peers.ask_listener_certificate(request)))?.await,

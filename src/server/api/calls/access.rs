@@ -24,7 +24,7 @@ impl Serve for rpc::AccessNewRequest {
             return Err(Refusal::told(Code::InvalidArgument, why).into());
         }
         let rights = Rights { read_only: self.read_only, prefix: self.prefix };
-        let made = api.member.access_new(&self.name, rights, self.ttl).await?;
+        let made = api.member.auth().access_new(&self.name, rights, self.ttl).await?;
         Ok(rpc::AccessNewResponse {
             header: Some(api.header()),
             url: made.url,
@@ -36,7 +36,7 @@ impl Serve for rpc::AccessNewRequest {
 
 impl Serve for rpc::AccessListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessListResponse> {
-        let accesses = api.member.accesses().await?.into_iter().map(status).collect();
+        let accesses = api.member.auth().accesses().await?.into_iter().map(status).collect();
         Ok(rpc::AccessListResponse { header: Some(api.header()), accesses })
     }
 }
@@ -48,7 +48,7 @@ fn status(info: AccessInfo) -> rpc::AccessStatus {
 
 impl Serve for rpc::AccessEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessEndResponse> {
-        let rights = api.member.access_rights(&self.name).await?.ok_or_else(|| {
+        let rights = api.member.auth().access_rights(&self.name).await?.ok_or_else(|| {
             let why = format!("there is no access {:?}: see `solder access list`", self.name);
             Refusal::told(Code::NotFound, why)
         })?;
@@ -60,7 +60,7 @@ impl Serve for rpc::AccessEndRequest {
             );
             return Err(Refusal::told(Code::InvalidArgument, why).into());
         }
-        api.member.access_revoke(&self.name).await.map_err(Refusal::of_write)?;
+        api.member.auth().access_revoke(&self.name).await.map_err(Refusal::of_write)?;
         // The token stays revoked even if one of the following steps fails.
         let but_revoked = |refusal: Refusal| {
             let why = format!(
@@ -94,25 +94,25 @@ impl Serve for rpc::AccessEndRequest {
 /// The list is also empty if this board cannot find that out.
 async fn unreached(api: &Api) -> Vec<String> {
     let begun = Instant::now();
-    let mut roles = api.member.roles().await.unwrap_or_default();
+    let mut roles = api.member.membership().roles().await.unwrap_or_default();
     // A newly elected leader first has to try to contact the members.
-    while !api.member.awaited(&roles).is_empty() && begun.elapsed() < TRIED_WITHIN {
+    while !api.member.health().awaited(&roles).is_empty() && begun.elapsed() < TRIED_WITHIN {
         Timer::after(PAUSE).await;
-        roles = api.member.roles().await.unwrap_or_default();
+        roles = api.member.membership().roles().await.unwrap_or_default();
     }
-    let mut lost: BTreeSet<NodeId> = api.member.unreached(&roles).into_iter().collect();
-    let stale = api.member.cluster_conditions().await.into_iter().filter(rpc::Condition::makes_stale);
+    let mut lost: BTreeSet<NodeId> = api.member.health().unreached(&roles).into_iter().collect();
+    let stale = api.member.health().cluster_conditions().await.into_iter().filter(rpc::Condition::makes_stale);
     let stale = stale.filter_map(|one| u64::from_str_radix(&one.member, 16).ok()).map(NodeId);
     // This board has just applied the change.
     lost.extend(stale.filter(|id| *id != api.member.id()));
-    let names = api.member.named_members();
+    let names = api.member.membership().named_members();
     let name = |id: NodeId| names.get(&id).filter(|name| !name.is_empty()).cloned();
     lost.into_iter().map(|id| name(id).unwrap_or_else(|| format!("member {id}"))).collect()
 }
 
 impl Serve for rpc::AccessOwnRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessOwnResponse> {
-        let url = api.member.own_access().unwrap_or_default();
+        let url = api.member.auth().own_access().unwrap_or_default();
         Ok(rpc::AccessOwnResponse { header: Some(api.header()), url })
     }
 }

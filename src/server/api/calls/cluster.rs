@@ -12,8 +12,8 @@ impl Serve for rpc::MemberListRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::KnownMembersResponse> {
-        let found = api.member.members(self.linearizable).await?;
-        let mut keys = api.member.https_keys();
+        let found = api.member.membership().members(self.linearizable).await?;
+        let mut keys = api.member.auth().https_keys();
         let known = |info: MemberInfo| rpc::KnownMember {
             id: info.id.0,
             name: info.name,
@@ -29,7 +29,7 @@ impl Serve for rpc::MemberListRequest {
 
 impl Serve for rpc::MemberAddRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberAddResponse> {
-        let added = api.member.member_add(peer_urls(&self.peer_urls)?, self.is_learner).await;
+        let added = api.member.membership().member_add(peer_urls(&self.peer_urls)?, self.is_learner).await;
         let (new, all) = added.map_err(Refusal::of_write)?;
         Ok(rpc::MemberAddResponse { header: header(api), member: Some(member(new)), members: members(all) })
     }
@@ -43,16 +43,16 @@ impl Serve for rpc::MemberEndRequest {
         let id = NodeId(self.id);
         let mut accesses = Vec::new();
         let mut invitations: Vec<String> =
-            api.member.invitations().await.unwrap_or_default().into_iter().map(|one| one.id).collect();
+            api.member.joining().invitations().await.unwrap_or_default().into_iter().map(|one| one.id).collect();
         // A member that removes itself stops soon afterwards, so it must do this before the removal.
         if self.stolen && id == api.member.id() {
             invitations = invite::end_all(api, STOLEN).await?;
             accesses = replace_ca(api).await?;
         }
-        let left = match api.member.member_remove(id).await {
+        let left = match api.member.membership().member_remove(id).await {
             // The operator may learn only after the removal that the SD card was stolen.
-            Err(Error::MemberNotFound) if self.stolen && api.member.was_removed(id) => {
-                api.member.members(true).await?
+            Err(Error::MemberNotFound) if self.stolen && api.member.membership().was_removed(id) => {
+                api.member.membership().members(true).await?
             }
             left => left.map_err(Refusal::of_write)?,
         };
@@ -68,8 +68,8 @@ impl Serve for rpc::MemberEndRequest {
 /// Requests a new HTTPS CA, because a stolen voter's SD card holds the CA key.
 /// Returns the names of the access tokens, whose clients trust the old CA.
 async fn replace_ca(api: &Api) -> HandlerResult<Vec<String>> {
-    if api.member.want_https_ca().await.map_err(Refusal::of_write)? {
-        Ok(api.member.accesses().await?.into_iter().map(|access| access.name).collect())
+    if api.member.certificates().want_https_ca().await.map_err(Refusal::of_write)? {
+        Ok(api.member.auth().accesses().await?.into_iter().map(|access| access.name).collect())
     } else {
         Ok(Vec::new())
     }
@@ -78,7 +78,7 @@ async fn replace_ca(api: &Api) -> HandlerResult<Vec<String>> {
 impl Serve for rpc::MemberUpdateRequest {
     /// Validates the URLs first. etcd does not, and stops permanently after a URL that it cannot parse.
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberUpdateResponse> {
-        let updated = api.member.member_update(NodeId(self.id), peer_urls(&self.peer_urls)?).await;
+        let updated = api.member.membership().member_update(NodeId(self.id), peer_urls(&self.peer_urls)?).await;
         let members = members(updated.map_err(Refusal::of_write)?);
         Ok(rpc::MemberUpdateResponse { header: header(api), members })
     }
@@ -86,7 +86,7 @@ impl Serve for rpc::MemberUpdateRequest {
 
 impl Serve for rpc::MemberPromoteRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberPromoteResponse> {
-        let promoted = api.member.member_promote(NodeId(self.id)).await;
+        let promoted = api.member.membership().member_promote(NodeId(self.id)).await;
         api.counters.promoted(promoted.as_ref().err());
         let members = members(promoted.map_err(Refusal::of_write)?);
         Ok(rpc::MemberPromoteResponse { header: header(api), members })
@@ -96,13 +96,13 @@ impl Serve for rpc::MemberPromoteRequest {
 /// Renews the key of this member.
 impl Serve for rpc::MemberRenewKeyRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberRenewKeyResponse> {
-        renewed(api, api.member.renew_key().await)
+        renewed(api, api.member.certificates().renew_key().await)
     }
 }
 
 impl Serve for rpc::MemberRenewKeyOfRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberRenewKeyResponse> {
-        renewed(api, api.member.renew_key_of(NodeId(self.id)).await)
+        renewed(api, api.member.certificates().renew_key_of(NodeId(self.id)).await)
     }
 }
 
@@ -120,7 +120,7 @@ impl Serve for rpc::ClusterSettingsRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterSettingsResponse> {
-        Ok(settings(api, &api.member.cluster_settings().await?))
+        Ok(settings(api, &api.member.membership().cluster_settings().await?))
     }
 }
 
@@ -139,7 +139,7 @@ impl Serve for rpc::ClusterSetRequest {
         if change == ClusterSettingsChange::default() {
             return Err(Refusal::NO_SETTINGS.into());
         }
-        let changed = api.member.change_cluster_settings(change).await.map_err(Refusal::of_write)?;
+        let changed = api.member.membership().change_cluster_settings(change).await.map_err(Refusal::of_write)?;
         Ok(settings(api, &changed))
     }
 }
@@ -162,8 +162,8 @@ impl Serve for rpc::ClusterRolesRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterRolesResponse> {
-        let roles = api.member.roles().await?;
-        let unreached = api.member.unreached(&roles).into_iter().map(|id| rpc::UnreachedMember { id: id.0 });
+        let roles = api.member.membership().roles().await?;
+        let unreached = api.member.health().unreached(&roles).into_iter().map(|id| rpc::UnreachedMember { id: id.0 });
         let unreached = unreached.collect();
         let role =
             |role: member::MemberRole| rpc::MemberRole { id: role.id.0, since: role.since_s, why: role.why };
@@ -178,7 +178,7 @@ impl Serve for rpc::ClusterPositionsRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterPositionsResponse> {
-        let positions = api.member.positions().await.into_iter().map(|(one, age)| rpc::MemberPosition {
+        let positions = api.member.membership().positions().await.into_iter().map(|(one, age)| rpc::MemberPosition {
             id: one.id.0,
             source: one.source.0,
             behind: one.behind.and_then(|behind| behind.try_into().ok()).unwrap_or(-1),

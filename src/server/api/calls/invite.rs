@@ -13,7 +13,7 @@ impl Serve for rpc::InviteRequest {
             return Err(Refusal::told(Code::InvalidArgument, why).into());
         }
         let role = if self.replica { Role::Replica } else { Role::Auto };
-        let invited = api.member.invite(Invitation { ttl_s: self.ttl, uses: self.uses, role }).await?;
+        let invited = api.member.joining().invite(Invitation { ttl_s: self.ttl, uses: self.uses, role }).await?;
         Ok(rpc::InviteResponse {
             header: Some(api.header()),
             url: invited.url,
@@ -26,14 +26,14 @@ impl Serve for rpc::InviteRequest {
 
 impl Serve for rpc::InviteListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteListResponse> {
-        let invites = api.member.invitations().await?.into_iter().map(status).collect();
+        let invites = api.member.joining().invitations().await?.into_iter().map(status).collect();
         Ok(rpc::InviteListResponse { header: Some(api.header()), invites })
     }
 }
 
 impl Serve for rpc::InviteRevokeRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteRevokeResponse> {
-        if api.member.revoke_invitation(&self.id).await.map_err(Refusal::of_write)? {
+        if api.member.joining().revoke_invitation(&self.id).await.map_err(Refusal::of_write)? {
             return Ok(rpc::InviteRevokeResponse { header: Some(api.header()) });
         }
         let why = format!("there is no invitation {}: see `solder invite --list`", self.id);
@@ -44,8 +44,8 @@ impl Serve for rpc::InviteRevokeRequest {
 /// Revokes all invitations and returns their IDs.
 pub(crate) async fn end_all(api: &Api, why: &str) -> Result<Vec<String>, Refusal> {
     let mut ended = Vec::new();
-    for Invitee { id, .. } in api.member.invitations().await? {
-        api.member.revoke_invitation(&id).await.map_err(Refusal::of_write)?;
+    for Invitee { id, .. } in api.member.joining().invitations().await? {
+        api.member.joining().revoke_invitation(&id).await.map_err(Refusal::of_write)?;
         log::info!("ended the invitation {id}, because {why}");
         ended.push(id);
     }

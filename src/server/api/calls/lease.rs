@@ -18,7 +18,7 @@ impl Serve for rpc::LeaseGrantRequest {
         if self.ttl > limits::LEASE_TTL_MAX_S {
             return Err(Error::LeaseTtlTooLarge.into());
         }
-        let granted = api.member.lease_grant(LeaseId(self.id), self.ttl).await;
+        let granted = api.member.lease_handle().lease_grant(LeaseId(self.id), self.ttl).await;
         let (id, ttl) = granted.map_err(Refusal::of_write)?;
         Ok(rpc::LeaseGrantResponse { header: Some(api.header()), id: id.0, ttl, error: String::new() })
     }
@@ -30,7 +30,7 @@ impl Serve for rpc::LeaseRevokeRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseRevokeResponse> {
-        api.member.lease_revoke(LeaseId(self.id)).await.map_err(Refusal::of_write)?;
+        api.member.lease_handle().lease_revoke(LeaseId(self.id)).await.map_err(Refusal::of_write)?;
         Ok(rpc::LeaseRevokeResponse { header: Some(api.header()) })
     }
 }
@@ -43,7 +43,7 @@ impl Serve for rpc::LeaseTimeToLiveRequest {
 
     /// The remaining time of an unknown lease is -1.
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseTimeToLiveResponse> {
-        let found = api.member.lease_time_to_live(LeaseId(self.id), self.keys).await?;
+        let found = api.member.lease_handle().lease_time_to_live(LeaseId(self.id), self.keys).await?;
         let (header, id) = (Some(api.header()), self.id);
         Ok(match found {
             Some(found) => rpc::LeaseTimeToLiveResponse {
@@ -64,7 +64,7 @@ impl Serve for rpc::LeaseLeasesRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseLeasesResponse> {
-        let leases = api.member.leases().await?;
+        let leases = api.member.lease_handle().leases().await?;
         let leases = leases.into_iter().map(|id| rpc::LeaseStatus { id: id.0 }).collect();
         Ok(rpc::LeaseLeasesResponse { header: Some(api.header()), leases })
     }
@@ -111,6 +111,6 @@ async fn renewed(
     request: rpc::LeaseKeepAliveRequest,
 ) -> Result<rpc::LeaseKeepAliveResponse, Refusal> {
     api.check(caller, || request.needs()).await.map_err(Refusal::plain)?;
-    let ttl = api.member.lease_keep_alive(LeaseId(request.id)).await?.unwrap_or(0);
+    let ttl = api.member.lease_handle().lease_keep_alive(LeaseId(request.id)).await?.unwrap_or(0);
     Ok(rpc::LeaseKeepAliveResponse { header: Some(api.header()), id: request.id, ttl })
 }

@@ -20,10 +20,10 @@ impl Serve for rpc::StatusRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::StatusResponse> {
-        let (status, conditions) = (api.member.status().await?, api.member.conditions());
+        let (status, conditions) = (api.member.maintenance().status().await?, api.member.health().conditions());
         // A single-member cluster reports exactly what etcd does: alarms appear in `errors`, not in the notes.
         let is_alarm = |one: &rpc::Condition| one.is(ALARM_NOSPACE) || one.is(ALARM_CORRUPT);
-        let notes = conditions.iter().filter(|one| !(is_alarm(one) && api.member.is_alone()));
+        let notes = conditions.iter().filter(|one| !(is_alarm(one) && api.member.membership().is_alone()));
         Ok(rpc::StatusResponse {
             header: Some(api.header()),
             version: SERVER_VERSION.to_owned(),
@@ -47,7 +47,7 @@ impl Serve for rpc::ConditionsRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ConditionsResponse> {
-        Ok(rpc::ConditionsResponse::new(api.header(), api.member.conditions()))
+        Ok(rpc::ConditionsResponse::new(api.header(), api.member.health().conditions()))
     }
 }
 
@@ -70,13 +70,13 @@ impl Serve for rpc::AlarmRequest {
         let (member, kind) = (NodeId(self.member_id), convert::alarm_kind(self.alarm));
         // Returns the alarm if the request changed it.
         let change = async |action, kind| {
-            let touched = api.member.change_alarm(AlarmRequest { action, member, kind }).await;
+            let touched = api.member.maintenance().change_alarm(AlarmRequest { action, member, kind }).await;
             let touched = touched.map_err(Refusal::of_write)?;
             Ok::<_, Refusal>(touched.into_iter().map(|alarm| (alarm.member, alarm.kind)).collect())
         };
         let alarms = match (self.action, kind) {
             (rpc::AlarmAction::Get, kind) => {
-                let alarms = api.member.alarms().await.map_err(Refusal::of_write)?;
+                let alarms = api.member.maintenance().alarms().await.map_err(Refusal::of_write)?;
                 alarms.into_iter().filter(|&(_, raised)| kind.is_none_or(|kind| kind == raised)).collect()
             }
             (rpc::AlarmAction::Activate, Some(kind)) => change(AlarmAction::Activate, kind).await?,
@@ -96,7 +96,7 @@ impl Serve for rpc::DefragmentRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::DefragmentResponse> {
-        api.member.defragment().await.map_err(Refusal::unknown)?;
+        api.member.maintenance().defragment().await.map_err(Refusal::unknown)?;
         Ok(rpc::DefragmentResponse::default())
     }
 }
@@ -107,7 +107,7 @@ impl Serve for rpc::HashRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashResponse> {
-        let hash = api.member.hash_kv(Revision(0)).await?.hash;
+        let hash = api.member.maintenance().hash_kv(Revision(0)).await?.hash;
         Ok(rpc::HashResponse { header: Some(api.header()), hash: told(hash) })
     }
 }
@@ -120,7 +120,7 @@ impl Serve for rpc::HashKVRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashKVResponse> {
         let found = match api.hashes.find(Revision(self.revision)) {
             Some(known) => known,
-            None => api.hashes.keep(api.member.hash_kv(Revision(self.revision)).await?),
+            None => api.hashes.keep(api.member.maintenance().hash_kv(Revision(self.revision)).await?),
         };
         Ok(rpc::HashKVResponse {
             header: Some(api.header()),
@@ -162,7 +162,7 @@ impl Hashes {
 
 impl Serve for rpc::MoveLeaderRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MoveLeaderResponse> {
-        api.member.transfer_leadership(NodeId(self.target_id)).await?;
+        api.member.maintenance().transfer_leadership(NodeId(self.target_id)).await?;
         Ok(rpc::MoveLeaderResponse::default())
     }
 }
@@ -197,14 +197,14 @@ impl ServeStream for rpc::FullSnapshotRequest {
         let content = if request.authority.is_empty() {
             Content::Seen
         } else {
-            match api.member.is_of_ca(&request.authority) {
+            match api.member.maintenance().is_of_ca(&request.authority) {
                 Some(true) => Content::Whole,
                 Some(false) => return Err(Refusal::OTHER_CA.into()),
                 None => return Err(Refusal::NO_CA_KEY.into()),
             }
         };
         let piece = |remaining_bytes, blob| rpc::SnapshotResponse { header: None, remaining_bytes, blob };
-        let mut reader = api.member.snapshot(content).await?;
+        let mut reader = api.member.maintenance().snapshot(content).await?;
         let mut digest = Context::new(&SHA256);
         while let Some(blob) = reader.next().await? {
             digest.update(&blob);

@@ -175,7 +175,7 @@ impl Request<'_> {
 
     /// Rejects a client that requires a leader unless this member is current, so that the client tries another member.
     fn check_leader(&self) -> Result<(), Refusal> {
-        if self.ending.wants_leader && !self.api.member.is_current() {
+        if self.ending.wants_leader && !self.api.member.health().is_current() {
             Err(self.api.explain(Error::NoLeader.into()))
         } else {
             Ok(())

@@ -56,7 +56,7 @@ impl Api {
     pub(crate) async fn queue(&self, name: &[u8], lease: i64, value: Bytes) -> Result<Turn<'_>, Refusal> {
         let is_own_lease = lease == 0;
         let lease = if is_own_lease {
-            self.member.lease_grant(LeaseId::NONE, TTL_S).await.map_err(Refusal::of_write)?.0
+            self.member.lease_handle().lease_grant(LeaseId::NONE, TTL_S).await.map_err(Refusal::of_write)?.0
         } else {
             LeaseId(lease)
         };
@@ -72,7 +72,7 @@ impl Api {
     }
 
     async fn give_back(&self, lease: LeaseId) {
-        if let Err(error) = self.member.lease_revoke(lease).await {
+        if let Err(error) = self.member.lease_handle().lease_revoke(lease).await {
             log::debug!("lease {lease} of a call that has failed ends in {TTL_S} s: {error}");
         }
     }
@@ -108,7 +108,7 @@ impl Turn<'_> {
             Outcome::Ended(End::Server) => Err(Refusal::STOPPED.into()),
             Outcome::Over(refusal) => {
                 // Leaving the queue is a write, which needs a leader.
-                if self.api.member.has_leader() {
+                if self.api.member.health().has_leader() {
                     Box::pin(self.leave()).await;
                 }
                 Err(refusal.into())

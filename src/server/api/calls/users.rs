@@ -15,20 +15,20 @@ async fn apply_change<C: Call>(
     caller: &Caller,
     change: AuthChange,
 ) -> HandlerResult<AuthChangeResponse> {
-    api.member.change_users(change).await.map_err(Refusal::of_write)?;
+    api.member.auth().change_users(change).await.map_err(Refusal::of_write)?;
     log::info!("users and roles: {} by {caller} at {}", C::TARGET.method, api.from);
     Ok(AuthChangeResponse { header: Some(api.header()) })
 }
 
 impl Serve for rpc::AuthEnableRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<AuthChangeResponse> {
-        let users = api.member.newest_users().await?;
+        let users = api.member.auth().newest_users().await?;
         // Try the change on a copy first, so that a rejected request does not revoke the invitations.
         let is_news = AuthState::clone(&users).apply(&AuthChange::Enable)?;
         if is_news {
             invite::end_all(api, "authentication is enabled").await?;
         }
-        api.member.change_users(AuthChange::Enable).await.map_err(Refusal::of_write)?;
+        api.member.auth().change_users(AuthChange::Enable).await.map_err(Refusal::of_write)?;
         if is_news {
             log::warn!(
                 "authentication is enabled: every client needs a credential now, commands and scripts on this board, too: `--user \
@@ -53,7 +53,7 @@ impl Serve for rpc::AuthStatusRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthStatusResponse> {
-        let users = api.member.newest_users().await?;
+        let users = api.member.auth().newest_users().await?;
         let (enabled, auth_revision) = (users.is_enabled, users.revision);
         Ok(rpc::AuthStatusResponse { header: Some(api.header()), enabled, auth_revision })
     }
@@ -71,7 +71,7 @@ impl Serve for rpc::AuthenticateRequest {
         if let Some(credential) = credential.filter(|credential| api.access(credential.clone()).is_some()) {
             return Ok(rpc::AuthenticateResponse { header: Some(api.header()), token: credential.token() });
         }
-        if matches!(caller, Caller::Stranger(_)) && !api.member.users().is_enabled {
+        if matches!(caller, Caller::Stranger(_)) && !api.member.auth().users().is_enabled {
             return Err(AuthError::WrongPassword.into());
         }
         let at = api.check_password(&self.name, self.password).await?;
@@ -85,7 +85,7 @@ impl Serve for rpc::AuthUserAddRequest {
         // Check the name first, because hashing the password is slow.
         match &*self.name {
             "" => return Err(AuthError::UserNameEmpty.into()),
-            name if api.member.users().users.contains_key(name) => return Err(AuthError::UserExists.into()),
+            name if api.member.auth().users().users.contains_key(name) => return Err(AuthError::UserExists.into()),
             _ => {}
         }
         let has_none = self.options.is_some_and(|options| options.no_password);
@@ -100,7 +100,7 @@ impl Serve for rpc::AuthUserGetRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthUserGetResponse> {
-        let users = api.member.newest_users().await?;
+        let users = api.member.auth().newest_users().await?;
         let user = users.users.get(&self.name).ok_or(AuthError::UserNotFound)?;
         Ok(rpc::AuthUserGetResponse {
             header: Some(api.header()),
@@ -111,7 +111,7 @@ impl Serve for rpc::AuthUserGetRequest {
 
 impl Serve for rpc::AuthUserListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthUserListResponse> {
-        let users = api.member.newest_users().await?.users.keys().cloned().collect();
+        let users = api.member.auth().newest_users().await?.users.keys().cloned().collect();
         Ok(rpc::AuthUserListResponse { header: Some(api.header()), users })
     }
 }
@@ -124,7 +124,7 @@ impl Serve for rpc::AuthUserDeleteRequest {
 
 impl Serve for rpc::AuthUserChangePasswordRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
-        if !api.member.newest_users().await?.users.contains_key(&self.name) {
+        if !api.member.auth().newest_users().await?.users.contains_key(&self.name) {
             return Err(AuthError::UserNotFound.into());
         }
         let password = api.passwords.hash(self.password).await?;
@@ -156,7 +156,7 @@ impl Serve for rpc::AuthRoleGetRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthRoleGetResponse> {
-        let users = api.member.newest_users().await?;
+        let users = api.member.auth().newest_users().await?;
         let permissions = users.roles.get(&self.role).ok_or(AuthError::RoleNotFound)?;
         Ok(rpc::AuthRoleGetResponse {
             header: Some(api.header()),
@@ -167,7 +167,7 @@ impl Serve for rpc::AuthRoleGetRequest {
 
 impl Serve for rpc::AuthRoleListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthRoleListResponse> {
-        let roles = api.member.newest_users().await?.roles.keys().cloned().collect();
+        let roles = api.member.auth().newest_users().await?.roles.keys().cloned().collect();
         Ok(rpc::AuthRoleListResponse { header: Some(api.header()), roles })
     }
 }

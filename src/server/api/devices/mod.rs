@@ -120,7 +120,7 @@ pub(crate) async fn put_without_quorum(
 ) -> HandlerResult<bool> {
     let Some((device, Part::Set)) = DeviceName::of_key(key) else { return Ok(false) };
     let has_outputs = api.devices.as_ref().and_then(View::own).is_some();
-    if !has_outputs || api.member.is_current() || device.board != api.member.name() {
+    if !has_outputs || api.member.health().is_current() || device.board != api.member.name() {
         return Ok(false);
     }
     let command = Command::Act(Action::parse(&String::from_utf8_lossy(value)).map_err(wrong)?);
@@ -185,7 +185,7 @@ impl Readable {
             Caller::Access(granted) if granted.rights.prefix.starts_with(DEVICES.as_bytes()) => {
                 Ok(Readable::Below(granted.rights.prefix.clone()))
             }
-            Caller::User(user) if api.member.users().reads_some(&user.login.user, &all) => {
+            Caller::User(user) if api.member.auth().users().reads_some(&user.login.user, &all) => {
                 api.require(caller, Need::Known).await?;
                 Ok(Readable::Of(user.login.user.clone()))
             }
@@ -205,7 +205,7 @@ impl Readable {
         match self {
             Readable::All => true,
             Readable::Below(prefix) => range.key.starts_with(prefix),
-            Readable::Of(user) => api.member.users().permits(user, &range, false),
+            Readable::Of(user) => api.member.auth().users().permits(user, &range, false),
         }
     }
 }
@@ -218,7 +218,7 @@ fn notes(api: &Api, house: &House) -> Vec<String> {
     let mut notes = dangling::wires(wires.iter().map(|(output, input)| (output, input)), &boards);
     let text = |prefix: &[u8]| String::from_utf8_lossy(prefix).into_owned();
     let accesses: Vec<(String, String)> =
-        api.member.access_prefixes().into_iter().map(|(name, prefix)| (name, text(&prefix))).collect();
+        api.member.auth().access_prefixes().into_iter().map(|(name, prefix)| (name, text(&prefix))).collect();
     notes.extend(dangling::accesses(accesses.iter().map(|(name, prefix)| (&**name, &**prefix)), &boards));
     notes.truncate(NOTES_MAX);
     notes

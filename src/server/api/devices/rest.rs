@@ -104,7 +104,7 @@ async fn change(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<
     let is_momentary = overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
     let is_pulse = is_momentary && !matches!(command, Command::Act(action) if !action.level().is_on());
     let answer = json!({
-        "device": device.to_string(), "state": done.state, "shared": done.is_shared, "quorum": api.member.is_current(),
+        "device": device.to_string(), "state": done.state, "shared": done.is_shared, "quorum": api.member.health().is_current(),
         "pulsed": is_pulse, "notes": overview.notes,
     });
     send_json(exchange, answer).await

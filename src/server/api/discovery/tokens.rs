@@ -57,10 +57,10 @@ async fn make(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<String> {
     }
     let token = Token::new(member::draw());
     let ttl_s = limits::DISCOVERY_TTL_S;
-    let (lease, _) = api.member.lease_grant(LeaseId::NONE, ttl_s).await.map_err(Refusal::of_write)?;
+    let (lease, _) = api.member.lease_handle().lease_grant(LeaseId::NONE, ttl_s).await.map_err(Refusal::of_write)?;
     if let Err(refusal) = keep(api, &token, size, lease).await {
         // If it cannot be revoked now, it expires.
-        let _ = api.member.lease_revoke(lease).await;
+        let _ = api.member.lease_handle().lease_revoke(lease).await;
         return Err(refusal.into());
     }
     Ok(match exchange.header("host").and_then(authority) {

@@ -57,7 +57,7 @@ impl Ending {
     pub(crate) fn of_long(self, api: &Api) -> Option<Pin<Box<dyn Future<Output = Refusal> + '_>>> {
         let lost = async move {
             if self.wants_leader {
-                api.member.leader_lost().await
+                api.member.health().leader_lost().await
             } else {
                 pending().await
             }

@@ -35,7 +35,7 @@ pub(crate) async fn handle(api: &Api, page: Page, exchange: &mut Exchange<'_>) -
 /// Sends exactly etcd's body, because tools compare it. Solder's own version is in a header. The cluster version is
 /// "not_decided" until all members have published their feature level. Level 1 corresponds to etcd 3.5.
 async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-    let cluster = if api.member.cluster_level() == 0 { "not_decided" } else { CLUSTER_VERSION };
+    let cluster = if api.member.membership().cluster_level() == 0 { "not_decided" } else { CLUSTER_VERSION };
     let body = format!(r#"{{"etcdserver":"{SERVER_VERSION}","etcdcluster":"{cluster}"}}"#);
     let headers = &[("Solder-Version", env!("CARGO_PKG_VERSION"))];
     exchange.reply(text::json_head(headers), body.as_bytes()).await
@@ -60,7 +60,7 @@ pub(crate) async fn unhealthy(exchange: &mut Exchange<'_>, reason: &str) -> Resu
 }
 
 async fn sickness(api: &Api, excluded: &[&str], serializable: bool) -> Option<String> {
-    let status = match api.member.status().await {
+    let status = match api.member.maintenance().status().await {
         Ok(status) => status,
         Err(error) => return Some(format!("RANGE ERROR:{error}")),
     };
@@ -99,7 +99,7 @@ async fn checks(
     for check in asked {
         let name = check.name();
         let is_read = matches!(check, Check::SerializableRead | Check::LinearizableRead);
-        let passed = match api.member.starting().filter(|_| is_read) {
+        let passed = match api.member.health().starting().filter(|_| is_read) {
             // The process is alive, and a restart would only repeat the startup.
             Some(_) if all == Check::LIVEZ => Ok(()),
             Some(progress) => Err(Refusal::unknown(progress)),
@@ -125,15 +125,15 @@ async fn checks(
 async fn passes(api: &Api, check: Check) -> Result<(), Refusal> {
     let corrupt = |status: &Status| status.alarms.iter().any(|&(_, kind)| kind == AlarmKind::Corrupt);
     if check == Check::LinearizableRead
-        && !api.member.is_current()
-        && let Some(why) = api.member.why_stale()
+        && !api.member.health().is_current()
+        && let Some(why) = api.member.health().why_stale()
     {
         return Err(Refusal::unknown(why.to_string()));
     }
     match check {
         Check::SerializableRead => Ok(read(api, true).await?),
         Check::LinearizableRead => Ok(read(api, false).await?),
-        Check::DataCorruption if corrupt(&api.member.status().await?) => {
+        Check::DataCorruption if corrupt(&api.member.maintenance().status().await?) => {
             Err(Refusal::unknown("alarm activated: CORRUPT".to_owned()))
         }
         // If the cluster chooses its voters automatically, a learner serves every request and passes this check.

@@ -27,13 +27,13 @@ const CLUSTER_MINOR: &str = "3.5";
 
 pub(crate) async fn handle(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     let mut page = Page(String::with_capacity(8 << 10));
-    page.member(&api.member.figures());
-    page.peers(api.member.id(), &api.member.peer_figures());
+    page.member(&api.member.health().figures());
+    page.peers(api.member.id(), &api.member.health().peer_figures());
     page.positions(api);
     page.conditions(api);
     page.promotions(&api.counters);
-    page.cluster(api.member.cluster_level());
-    if let Ok(status) = api.member.status().await {
+    page.cluster(api.member.membership().cluster_level());
+    if let Ok(status) = api.member.maintenance().status().await {
         page.store(&status);
     }
     // The first count scans the store slice by slice. Later counts reuse most of the result.
@@ -160,12 +160,12 @@ impl Page {
     }
 
     fn positions(&mut self, api: &Api) {
-        if let Some(source) = api.member.source() {
+        if let Some(source) = api.member.membership().source() {
             metrics! { self,
                 gauges "solder_source" = [(format!("source=\"{source}\""), 1)], "The member that sends this one its entries.";
             }
         }
-        let known = api.member.positions_here().into_iter().filter_map(|(one, age)| {
+        let known = api.member.membership().positions_here().into_iter().filter_map(|(one, age)| {
             let labels = format!("member=\"{}\",source=\"{}\"", one.id, one.source);
             Some(((labels.clone(), one.behind?), (labels, age.as_secs())))
         });
@@ -179,12 +179,12 @@ impl Page {
     }
 
     fn conditions(&mut self, api: &Api) {
-        let labels = api.member.conditions().into_iter().map(|one| {
+        let labels = api.member.health().conditions().into_iter().map(|one| {
             let subject = escape(&one.subject);
             (format!("code=\"{}\",severity=\"{}\",subject=\"{subject}\"", one.code, one.severity), 1)
         });
         metrics! { self,
-            gauge "solder_current" = u8::from(api.member.is_current()), "Whether this member receives and applies the cluster's changes.";
+            gauge "solder_current" = u8::from(api.member.health().is_current()), "Whether this member receives and applies the cluster's changes.";
             gauges "solder_condition" = labels.collect::<BTreeSet<_>>(), "1 for each condition that this member reports.";
         }
     }

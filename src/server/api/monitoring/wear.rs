@@ -215,11 +215,11 @@ pub async fn watch_wear(api: Rc<Api>) {
     loop {
         let (warned, text) = (api.wear.warns.get(), api.wear.warning());
         match text.map(|text| CARD_WEAR.with(text, WEAR_FIX)) {
-            Some(condition) if warned => api.member.report(condition),
-            Some(condition) => api.member.warn(condition),
+            Some(condition) if warned => api.member.health().report(condition),
+            Some(condition) => api.member.health().warn(condition),
             None if warned => {
                 log::info!("the card no longer wears out early: this board writes less now");
-                api.member.clear(CARD_WEAR);
+                api.member.health().clear(CARD_WEAR);
             }
             None => {}
         }

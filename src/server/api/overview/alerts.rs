@@ -131,7 +131,7 @@ impl Alerts {
     /// Sends at most one alert that is due, and returns whether it sent one.
     async fn check(&mut self, started: Instant) -> bool {
         let mut present =
-            Vec::from_iter(self.api.member.conditions().into_iter().filter(Condition::blocks_writes));
+            Vec::from_iter(self.api.member.health().conditions().into_iter().filter(Condition::blocks_writes));
         let (is_paused, mut is_sender) = (started.elapsed() < self.paused_until, false);
         if present.is_empty() {
             is_sender = !is_paused && self.elect().await.is_ok() && self.lease.is_some();

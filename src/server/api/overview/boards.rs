@@ -62,9 +62,9 @@ impl Look {
 
 /// Returns this board's own status.
 pub(super) async fn own_status(api: &Api) -> Result<Value, Error> {
-    let status = api.member.status().await?;
+    let status = api.member.maintenance().status().await?;
     let (cluster, own): (Vec<_>, Vec<_>) =
-        api.member.conditions().into_iter().partition(|one| one.member.is_empty());
+        api.member.health().conditions().into_iter().partition(|one| one.member.is_empty());
     let wear = api.wear.wear();
     Ok(json!({
         "id": api.member.id().to_string(),
@@ -86,7 +86,7 @@ fn notes(conditions: &[Condition]) -> Vec<String> {
 fn describe_disk(api: &Api, status: &Status) -> String {
     let size = words::size;
     let data = format!("{} of {} for data used", size(status.db_in_use_bytes), size(status.quota_bytes));
-    match api.member.disk() {
+    match api.member.health().disk() {
         Some(disk) => {
             format!("{data}; {} of {} free on the disk", size(disk.free_bytes), size(disk.size_bytes))
         }
@@ -105,8 +105,8 @@ pub(crate) async fn cluster_status(api: &Api) -> Result<Rc<Seen>, Error> {
 
 async fn collect_status(api: &Api) -> Result<Seen, Error> {
     let me = own_status(api).await?;
-    let leader = api.member.status().await?.leader;
-    let (roles, mut all) = zip(fetch_roles(api), api.member.cluster_conditions()).await;
+    let leader = api.member.maintenance().status().await?.leader;
+    let (roles, mut all) = zip(fetch_roles(api), api.member.health().cluster_conditions()).await;
     // Several members may report the same condition. `board_status` adds a separate condition for each offline board.
     let mut seen = BTreeSet::new();
     all.retain(|one| {
@@ -116,8 +116,8 @@ async fn collect_status(api: &Api) -> Result<Seen, Error> {
         .filter(|one| one.is(conditions::NO_QUORUM))
         .for_each(|one| LAST_RESORT.clone_into(&mut one.fix));
     let mut offline = Vec::new();
-    let (unreached, awaited) = (api.member.unreached(&roles), api.member.awaited(&roles));
-    let boards = api.member.members(false).await?.into_iter().map(|info| {
+    let (unreached, awaited) = (api.member.health().unreached(&roles), api.member.health().awaited(&roles));
+    let boards = api.member.membership().members(false).await?.into_iter().map(|info| {
         let role = roles.iter().find(|role| role.id == info.id);
         let contact = match () {
             () if unreached.contains(&info.id) => Contact::Lost,
@@ -143,7 +143,7 @@ async fn collect_status(api: &Api) -> Result<Seen, Error> {
 
 /// Fetches the members' roles. Returns an empty list after an error or a timeout.
 async fn fetch_roles(api: &Api) -> Vec<MemberRole> {
-    within(ROLES_WITHIN, api.member.roles()).await.and_then(Result::ok).unwrap_or_default()
+    within(ROLES_WITHIN, api.member.membership().roles()).await.and_then(Result::ok).unwrap_or_default()
 }
 
 fn board_status(
@@ -163,7 +163,7 @@ fn board_status(
     let name = if info.name.is_empty() { format!("member {}", info.id) } else { info.name.clone() };
     let mut own: Vec<Condition> =
         all.iter().filter(|one| one.member == info.id.to_string()).cloned().collect();
-    let unreached = if contact == Contact::Lost { api.member.how_unreached(info.id) } else { None };
+    let unreached = if contact == Contact::Lost { api.member.health().how_unreached(info.id) } else { None };
     let (known, unknown) = match known {
         _ if contact == Contact::Lost => {
             own.push(offline_condition(&name, unreached.as_deref(), leader.is_some()));

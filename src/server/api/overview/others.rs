@@ -74,7 +74,7 @@ impl Others {
         let (others, member) = (self.clone(), member.clone());
         Some(Box::pin(async move {
             // An error here comes from this board's own store, and the web UI already shows it.
-            let members = member.members(false).await.unwrap_or_default();
+            let members = member.membership().members(false).await.unwrap_or_default();
             let infos: Vec<MemberInfo> = members.into_iter().filter(|info| info.id != member.id()).collect();
             let security = own_access(&member).map(Arc::new);
             let mut known = BTreeMap::new();
@@ -105,14 +105,14 @@ fn unavailable(why: impl Into<String>) -> Answer {
 
 /// Returns the TLS settings and the token for requests to other boards, or `None` if the boards do not use HTTPS yet.
 fn own_access(member: &Member) -> Option<Security> {
-    let access = AccessUrl::parse(&member.own_access()?).ok()?;
+    let access = AccessUrl::parse(&member.auth().own_access()?).ok()?;
     Security::new(&Trust::Pinned(access.pin), None, Some(format!("Bearer {}", access.credential.token())))
         .ok()
 }
 
 /// Sends a GET request to one board, trying its addresses in order. The error is a message for the user.
 pub(crate) async fn of_board(member: &Member, board: &str, path: &str) -> Result<Value, String> {
-    let members = member.members(false).await.map_err(|error| error.to_string())?;
+    let members = member.membership().members(false).await.map_err(|error| error.to_string())?;
     let info = members.into_iter().find(|info| info.name == board);
     let info = info.ok_or_else(|| format!("{board} is no board of this cluster"))?;
     let request = PlainRequest { method: "GET", path, content_type: "", body: "" };
@@ -128,7 +128,7 @@ pub(crate) async fn ask_all(
     body: &str,
 ) -> Vec<(String, String, Result<Value, String>)> {
     let security = own_access(member).map(Arc::new);
-    let members = member.members(false).await.unwrap_or_default();
+    let members = member.membership().members(false).await.unwrap_or_default();
     let others = members.into_iter().filter(|info| info.id != member.id()).take(AT_ONCE);
     let ask = async |info: MemberInfo| {
         let request = PlainRequest { method: "POST", path, content_type: "application/json", body };

@@ -9,7 +9,7 @@ use crate::api::rights::OfUsers;
 
 pub(super) async fn download(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     api.authorize(caller, Needs::of(Need::Everything).for_users(OfUsers::RoleRoot)).await?;
-    let mut reader = api.member.snapshot(Content::Seen).await?;
+    let mut reader = api.member.maintenance().snapshot(Content::Seen).await?;
     let today = logging::now_utc().map_or(String::new(), |now| format!("-{}", &now[..10]));
     let disposition = format!("attachment; filename=\"solder{today}.db\"");
     let headers = &[NO_STORE, ("Content-Disposition", &*disposition), NO_SNIFF];

@@ -63,7 +63,7 @@ pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>)
 /// Describes a lease. Only the leader tracks the remaining time, so it is unknown while there is no leader.
 async fn lease(api: &Api, id: LeaseId) -> String {
     let name = format!("lease {:016x}", id.0);
-    match api.member.lease_time_to_live(id, false).await {
+    match api.member.lease_handle().lease_time_to_live(id, false).await {
         Ok(Some(left)) => {
             let [left, whole] =
                 [left.ttl_s, left.granted_ttl_s].map(|seconds| words::span(seconds.max(0).unsigned_abs()));

@@ -34,7 +34,7 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResu
     if let Some(token) = api.page.onward.take(&code) {
         return grant(exchange, COOKIE, &token, json!({ "access": code.access() })).await;
     }
-    let opened = match api.member.open_browser(&code).await {
+    let opened = match api.member.auth().open_browser(&code).await {
         Ok(opened) => opened,
         Err(InviteError::Refused(why)) => {
             api.tell_of_wrong_credential(&exchange.requester());

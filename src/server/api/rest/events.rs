@@ -55,7 +55,7 @@ pub(crate) async fn watch(
     if start.0 < 1 {
         return Err(Refusal::REVISION.into());
     }
-    if api.member.is_corrupt() {
+    if api.member.health().is_corrupt() {
         return Err(Error::Corrupt.into());
     }
     let mut stream = api.member.watch_stream();

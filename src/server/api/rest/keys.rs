@@ -205,7 +205,7 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
     solder_core::store::check(&Command::Put(put.clone()))?;
     let lease = match ttl {
-        Some(ttl_s) => api.member.lease_grant(LeaseId::NONE, ttl_s).await.map_err(Refusal::of_write)?.0,
+        Some(ttl_s) => api.member.lease_handle().lease_grant(LeaseId::NONE, ttl_s).await.map_err(Refusal::of_write)?.0,
         None => LeaseId::NONE,
     };
     let range = KeyRange::single(put.key.clone());
@@ -215,7 +215,7 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let result = propose(api, &condition, range, ops).await;
     if !matches!(result, Ok(Some(_))) && !lease.is_none() {
         // No key uses the lease. If it cannot be revoked now, it expires.
-        let _ = api.member.lease_revoke(lease).await;
+        let _ = api.member.lease_handle().lease_revoke(lease).await;
     }
     match result? {
         Some(TxnPart::Put(put)) => {

@@ -120,7 +120,7 @@ async fn own(api: &Api, board: &str) -> Result<Value, Error> {
         "board": board,
         "member": format!("{}", api.member.id()),
         "addresses": addresses(),
-        "hasLeader": api.member.has_leader(),
+        "hasLeader": api.member.health().has_leader(),
         "services": services,
         "settings": settings,
         "revision": newest.0,

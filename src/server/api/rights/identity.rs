@@ -96,11 +96,11 @@ impl Api {
     async fn by_console(&self, route: &Route, digits: &[u8], requester: &Requester<'_>) -> Caller {
         let sets_password = matches!(route, Route::Call(row) if row.takes::<AuthUserChangePasswordRequest>());
         let is_here = requester.peer().is_loopback() && !requester.is_forwarded();
-        if !sets_password || !is_here || !self.member.is_from_console(digits).await {
+        if !sets_password || !is_here || !self.member.auth().is_from_console(digits).await {
             return stranger(AuthError::InvalidToken.into());
         }
         log::warn!("a password is set on this board by a client that can write its data");
-        let at = self.member.users().revision;
+        let at = self.member.auth().users().revision;
         user(Login { user: ROOT.to_owned(), at })
     }
 
@@ -121,8 +121,8 @@ impl Api {
     fn by_certificate(&self, requester: &Requester<'_>) -> Caller {
         let Some(certificate) = requester.client_certificate() else { return stranger(no_credential()) };
         let subject = Subject::of(&certificate);
-        let subject = subject.filter(|subject| !self.member.is_of_member(&subject.key, &subject.common_name));
-        let users = self.member.users();
+        let subject = subject.filter(|subject| !self.member.auth().is_of_member(&subject.key, &subject.common_name));
+        let users = self.member.auth().users();
         match subject.filter(|subject| users.users.contains_key(&subject.common_name)) {
             Some(Subject { common_name, .. }) => user(Login { user: common_name, at: users.revision }),
             None => {

@@ -114,7 +114,7 @@ impl Api {
     /// Issues a login token for a user whose password has been verified.
     pub(crate) async fn make_token(&self, login: Login) -> Result<String, Refusal> {
         let Some(jwt) = self.passwords.jwt.clone() else {
-            return Ok(self.member.log_in(login, self.passwords.options.token_ttl));
+            return Ok(self.member.auth().log_in(login, self.passwords.options.token_ttl));
         };
         let now = now()?;
         let made = self.passwords.compute(move || jwt.make(&login.user, login.at, now)).await?;
@@ -125,16 +125,16 @@ impl Api {
     pub(crate) async fn login_of(&self, token: &str) -> Result<Login, Refusal> {
         let login = match &self.passwords.jwt {
             Some(jwt) => self.web_login(jwt, token, now()?),
-            None => self.member.login(token, self.passwords.options.token_ttl).await,
+            None => self.member.auth().login(token, self.passwords.options.token_ttl).await,
         };
-        let login = login.filter(|login| self.member.users().is_login_valid(&login.user, login.at));
+        let login = login.filter(|login| self.member.auth().users().is_login_valid(&login.user, login.at));
         login.ok_or_else(|| AuthError::InvalidToken.into())
     }
 
     fn web_login(&self, jwt: &Jwt, token: &str, now: Duration) -> Option<Login> {
         // Verified JWTs share the password cache under the empty name, which no user can have.
         const TOKENS: &str = "";
-        let (revision, passwords) = (self.member.users().revision, &self.passwords);
+        let (revision, passwords) = (self.member.auth().users().revision, &self.passwords);
         let is_known = passwords.remembered.borrow().knows(TOKENS, token, revision, Instant::now());
         let (user, at) = if is_known { Jwt::read_again(token, now)? } else { jwt.read(token)? };
         if !is_known {
@@ -145,7 +145,7 @@ impl Api {
 
     /// Verifies a password, and returns the auth revision at which it was correct.
     pub(crate) async fn check_password(&self, name: &str, given: String) -> Result<u64, Refusal> {
-        let users = self.member.users();
+        let users = self.member.auth().users();
         if !users.is_enabled {
             return Err(AuthError::NotEnabled.into());
         }

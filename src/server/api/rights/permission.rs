@@ -171,7 +171,7 @@ impl Api {
 
     /// Returns the caller for an access token, or `None` if the credential is not valid.
     pub(crate) fn access(&self, credential: Credential) -> Option<Caller> {
-        let rights = self.member.rights(&credential)?;
+        let rights = self.member.auth().rights(&credential)?;
         Some(Caller::Access(Box::new(Granted { credential, rights })))
     }
 
@@ -240,7 +240,7 @@ impl Api {
         if needs.has_oversized_value {
             return Err(Refusal::from(AuthError::Denied).because(key_rules::explain_oversized(name)));
         }
-        if !needs.takes_room || self.member.has_room_for_limited() {
+        if !needs.takes_room || self.member.health().has_room_for_limited() {
             return Ok(());
         }
         let why = format!(
@@ -260,7 +260,7 @@ impl Api {
         let mut needs = Vec::new();
         for (lease, writes) in leases {
             // Boxed, because this future is part of every watch's future, although a watch never gets here.
-            let keys = Box::pin(self.member.keys_of_lease(*lease, !writes)).await?;
+            let keys = Box::pin(self.member.lease_handle().keys_of_lease(*lease, !writes)).await?;
             let need = |key| {
                 if *writes { Need::Write(KeyRange::single(key)) } else { Need::Read(KeyRange::single(key)) }
             };
@@ -272,7 +272,7 @@ impl Api {
     /// Authorizes against the users and roles that this board currently knows. If they change before a write is
     /// applied, the write is rejected at that point.
     async fn authorize_user(&self, user: &LoggedIn, mut needs: Needs) -> Result<(), Refusal> {
-        let is_root = self.member.users().is_root(&user.login.user);
+        let is_root = self.member.auth().users().is_root(&user.login.user);
         let mut own = needs.needs.len();
         match needs.of_users {
             _ if is_root => {}
@@ -281,14 +281,14 @@ impl Api {
                 needs.needs.extend(self.needs_of_leases(&leases).await?);
             }
             OfUsers::EveryLease => {
-                let leases: Vec<_> = self.member.leases().await?.into_iter().map(|id| (id, false)).collect();
+                let leases: Vec<_> = self.member.lease_handle().leases().await?.into_iter().map(|id| (id, false)).collect();
                 let needs_of_leases = self.needs_of_leases(&leases).await?;
                 needs = Needs { needs: needs_of_leases, ..Needs::default() };
                 own = 0;
             }
             _ => {}
         }
-        let users = self.member.users();
+        let users = self.member.auth().users();
         if !users.is_login_valid(&user.login.user, user.login.at) {
             return Err(AuthError::InvalidToken.into());
         }
@@ -311,9 +311,9 @@ impl Api {
     pub(crate) async fn until_access_ends(&self, caller: &Caller) {
         match caller {
             Caller::Access(granted) => {
-                self.member.until_access_ends(&granted.credential, &granted.rights).await;
+                self.member.auth().until_access_ends(&granted.credential, &granted.rights).await;
             }
-            Caller::User(user) => self.member.while_users(|users| user.is_valid(users)).await,
+            Caller::User(user) => self.member.auth().while_users(|users| user.is_valid(users)).await,
             Caller::Open | Caller::Stranger(_) => std::future::pending().await,
         }
     }

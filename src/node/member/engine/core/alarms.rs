@@ -78,8 +78,8 @@ impl Core {
             let before = std::mem::replace(&mut self.alarms.active, alarms);
             self.heed_corruption(&before);
             self.tell_of_alarms(&before);
-            let is_of_before =
-                self.storage.positions.applied < self.storage.positions.replay_until || report.leases_anew.is_some();
+            let is_of_before = self.storage.positions.applied < self.storage.positions.replay_until
+                || report.leases_anew.is_some();
             if is_of_before {
                 self.take_over_alarm();
             }

@@ -120,7 +120,8 @@ impl Core {
     /// all members support it.
     #[cfg(feature = "testing")]
     fn probe(&mut self) -> Option<Command> {
-        let is_due = self.is_leader() && !self.peers.published.probed && self.is_known_to_all(&Command::Probe);
+        let is_due =
+            self.is_leader() && !self.peers.published.probed && self.is_known_to_all(&Command::Probe);
         self.peers.published.probed |= is_due;
         is_due.then_some(Command::Probe)
     }

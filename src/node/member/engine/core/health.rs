@@ -85,8 +85,10 @@ impl Core {
     /// reach a member that gets no entries. Everything that must not act on stale data uses this definition.
     pub(crate) fn is_current(&self) -> bool {
         let node = self.replica.node();
-        let is_stale =
-            !self.storage.quota.has_room() || self.health.is_stalled || node.is_catching_up() || node.is_old();
+        let is_stale = !self.storage.quota.has_room()
+            || self.health.is_stalled
+            || node.is_catching_up()
+            || node.is_old();
         self.is_leader() || self.leader().is_some() && !is_stale
     }
 
@@ -147,7 +149,8 @@ impl Core {
     }
 
     pub(crate) fn stall(&self) -> Option<Condition> {
-        let (_, since) = self.health.waiting.filter(|_| self.health.is_stalled && self.storage.quota.has_room())?;
+        let (_, since) =
+            self.health.waiting.filter(|_| self.health.is_stalled && self.storage.quota.has_room())?;
         let details =
             format!("this board has not applied the cluster's changes for {}", span(since.elapsed()));
         Some(conditions::BOARD_STALLED.with(details, "check its disk and its log: `journalctl -u solder`"))

@@ -1,7 +1,7 @@
 //! `Core`: the engine's state, and the work of one turn of the event loop. It feeds events to the replica, queues the
 //! replica's effects for the threads, and delivers its results to the waiting requests.
 //!
-//! `event_loop` owns the tasks, wakers and threads. `upkeep` contains the background work that no request triggers.
+//! `event_loop` owns the tasks, wakers and threads. `background` contains the work that no request triggers.
 
 mod admission;
 mod alarms;
@@ -380,8 +380,8 @@ impl Core {
     ///
     /// Returns `None` once replay is complete, or while the member is receiving a store, which replaces its data.
     pub(crate) fn replaying(&self) -> Option<(Index, Index)> {
-        let is_behind =
-            self.storage.positions.applied < self.storage.positions.serves_from && !self.replica.node().is_catching_up();
+        let is_behind = self.storage.positions.applied < self.storage.positions.serves_from
+            && !self.replica.node().is_catching_up();
         is_behind.then_some((self.storage.positions.applied, self.storage.positions.serves_from))
     }
 
@@ -690,7 +690,8 @@ impl Core {
         let took = asked_at.elapsed();
         let Some(left_out) = self.is_to_be_named(took) else { return };
         let Timings { applied, last_sync, .. } = self.requests.timings;
-        let parts = match applied.and_then(|(at, apply)| Some((at.checked_duration_since(asked_at)?, apply))) {
+        let parts = match applied.and_then(|(at, apply)| Some((at.checked_duration_since(asked_at)?, apply)))
+        {
             None => ", in which nothing was committed".to_owned(),
             Some((to_commit, apply)) => format!(
                 ": to be committed {} ms (last sync {} ms), to be applied {} ms",

@@ -30,13 +30,6 @@ pub(super) struct Transfers {
     stuck: Option<Condition>,
 }
 
-impl Transfers {
-    /// The number of records so far, while this member is receiving the store.
-    pub(super) fn received(&self) -> Option<u64> {
-        self.here.map(|moving| moving.records)
-    }
-}
-
 /// The progress of one transfer.
 #[derive(Clone, Copy, Debug)]
 struct Moving {
@@ -62,6 +55,11 @@ impl Moving {
 }
 
 impl Transfers {
+    /// The number of records so far, while this member is receiving the store.
+    pub(super) fn received(&self) -> Option<u64> {
+        self.here.map(|moving| moving.records)
+    }
+
     pub(super) fn begins(&mut self, job: &TransferJob, newest: Revision) {
         let now = Instant::now();
         match job {
@@ -104,7 +102,7 @@ impl Transfers {
 
     pub(super) fn stand_still(&mut self, what: String) {
         // Only the sender knows how much is still to come.
-        let records = self.here.map_or(0, |moving| moving.records);
+        let records = self.received().unwrap_or(0);
         let stuck = conditions::DISK_FULL.with(
             format!("this member has no room for the cluster's store, of which it has {records} records so far: {what}"),
             "free some space, or give it a larger disk or --db-map-bytes. It needs somewhat more than the DB SIZE of `solder endpoint \

@@ -1,10 +1,10 @@
 //! Finds out which voters can reach each other. The leader sees only its own connections, so the other members report
-//! theirs. A "cut" is a peer that a member cannot reach. All messages are unsolicited replies (`UNASKED`).
+//! theirs. A broken link names a peer that a member cannot reach. All messages are unsolicited replies (`UNASKED`).
 //!
 //! ```text
-//!   voter: cannot reach another voter  -- cuts and reasons --> leader: warns operators
+//!   voter: cannot reach another voter  -- broken links ------> leader: warns operators
 //!   leader: may soon promote a learner -- peers to test -----> learner: connects to them for a while
-//!   learner: has finished the test     -- cuts and reasons --> leader: decides whether to promote it
+//!   learner: has finished the test     -- broken links ------> leader: decides whether to promote it
 //! ```
 //!
 //! If all voters reach each other, nothing is sent. Otherwise a voter sends a report of less than 4 KB every 10
@@ -41,10 +41,10 @@ const RECONNECTED_AFTER: Duration = Duration::from_secs(10);
 /// A report that is not repeated is dropped after this time.
 const FORGET_AFTER: Duration = Duration::from_secs(30);
 
-/// A learner that does not respond within this time is assumed to run an older version, and is promoted untested.
+/// A learner that does not respond within this time is promoted untested. Early builds of 0.1.0 never respond.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 
-/// The maximum number of cuts in a report. No cluster has more voters. Each reason is limited to one line.
+/// The maximum number of broken links in a report. No cluster has more voters. Each reason is limited to one line.
 const CUTS_MAX: usize = 16;
 const REASON_CHARS_MAX: usize = 200;
 
@@ -80,7 +80,7 @@ pub(super) struct ReachReports {
     /// Learners that were asked to test their connections, and when.
     tried: BTreeMap<NodeId, Instant>,
     asked_at: Option<Instant>,
-    /// The cuts that have been logged. Only a new cut triggers another warning, because logging wears out SD cards.
+    /// The broken links that were logged. Only a new one triggers a warning, because logging wears out SD cards.
     warned: BTreeSet<(NodeId, NodeId)>,
 }
 
@@ -217,7 +217,8 @@ impl Core {
     /// Returns whether the learner has reported its test result, or has not responded within `ANSWER_MAX`.
     pub(super) fn has_tried(&self, id: NodeId, now: Instant) -> bool {
         let asked = self.peers.reach_reports.tried.get(&id);
-        let has_told = |asked: &Instant| self.peers.reach_reports.by.get(&id).is_some_and(|(at, _)| at >= asked);
+        let has_told =
+            |asked: &Instant| self.peers.reach_reports.by.get(&id).is_some_and(|(at, _)| at >= asked);
         asked.is_some_and(|asked| has_told(asked) || now.saturating_duration_since(*asked) >= ANSWER_MAX)
     }
 
@@ -225,12 +226,12 @@ impl Core {
     fn cuts_by(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
         let node = self.replica.node();
         let is_there = move |id: NodeId| node.membership().contains(id) && node.hears(id);
-        let report =
-            self.peers.reach_reports.by.get(&id).filter(|(at, _)| at.elapsed() < FORGET_AFTER && is_there(id));
+        let report = self.peers.reach_reports.by.get(&id);
+        let report = report.filter(|(at, _)| at.elapsed() < FORGET_AFTER && is_there(id));
         report.into_iter().flat_map(|(_, cuts)| cuts).filter(move |(other, _)| is_there(*other))
     }
 
-    /// Like `cuts_by`, but for display to operators. Omits cuts where either member has only just come back online.
+    /// Like `cuts_by`, but for display to operators. Omits links of members that have just come back online.
     fn lasting_cuts_by(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
         let told = self.peers.reach_reports.by.get(&id).map(|(at, _)| *at);
         let was_there = move |member: NodeId| {

@@ -1,7 +1,7 @@
 //! Reports members whose disk is nearly full: in the log, in the status, and in the error for a rejected write.
 //!
-//! The leader "spares" such a member: it stops sending it entries, and the others continue without it (see `room.rs` in
-//! `raft`). An alarm is raised only if the cluster needs that member (see `alarms`).
+//! The leader pauses replication to such a member, and the others continue without it (see `raft::disk_space`).
+//! An alarm is raised only if the cluster needs that member (see `alarms`).
 
 use std::collections::BTreeSet;
 

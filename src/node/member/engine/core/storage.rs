@@ -1,5 +1,5 @@
 //! Logs and repeats warnings about a missing leader and about rolled-back storage (`raft::Notice`). Storage is rolled
-//! back, or "old", if it has lost writes that it had acknowledged, as when an SD card is replaced by an older copy.
+//! back if it has lost writes that it had acknowledged, as when an SD card is replaced by an older copy.
 
 use std::{
     mem,
@@ -166,12 +166,15 @@ impl Core {
         let since = *self.health.notices.leaderless_since.get_or_insert(now);
         let is_late = is_due(Some(since), WAITS, now);
         // Rolled-back storage has its own reminder.
-        is_late && !mem::replace(&mut self.health.notices.is_leaderless_told, is_late) && self.why_old().is_none()
+        is_late
+            && !mem::replace(&mut self.health.notices.is_leaderless_told, is_late)
+            && self.why_old().is_none()
     }
 
     /// Tells whether this member has had no leader for much longer than an election takes.
     pub(crate) fn is_election_overdue(&self) -> bool {
-        self.health.notices.leaderless_since.is_some_and(|since| since.elapsed() >= 10 * self.options.election)
+        let limit = 10 * self.options.election;
+        self.health.notices.leaderless_since.is_some_and(|since| since.elapsed() >= limit)
     }
 
     /// The end of the longest log, and the name of the member that has it.

@@ -58,7 +58,7 @@ impl ServeStream for WatchRequest {
     }
 
     async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
-        if api.member.is_corrupt() {
+        if api.member.health().is_corrupt() {
             return Err(Error::Corrupt.into());
         }
         // Wait for WAL replay. Otherwise a new watch could receive events from before this member started.
