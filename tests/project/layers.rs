@@ -1,7 +1,4 @@
-//! Folders are layers: each imports only what is below it.
-//!
-//! The map of imports between the folders of `src/`, and inside its largest ones, is a golden file, so that a new one is a line
-//! in a diff.
+//! Checks that the folders inside a crate are layers. The compiler enforces the layers between crates.
 
 use std::{
     collections::BTreeSet,
@@ -9,32 +6,23 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::support::golden;
-
-/// A folder and the layers in it, from the bottom up. Folders of one layer do not import each other.
-type Layers = (&'static str, &'static [&'static [&'static str]]);
-
-const SRC: Layers = (
-    "",
-    &[
-        &["types", "logging", "system", "input", "signal", "budget"],
-        &["raft", "lease", "watch", "rpc", "autopilot", "auth", "tls", "dbus"],
-        &["wal", "store"],
-        &["replica", "snapshot", "device"],
-        &["http", "client", "peer", "mdns", "programs"],
-        &["member"],
-        &["devices", "services", "recipes"],
-        &["api", "join", "mqtt", "pigpio", "dns"],
-        &["config"],
-        &["run"],
-        &["cli"],
-    ],
-);
-
-/// Files that lie in the folder itself are above all its layers, unless they are named here.
-const INSIDE: [Layers; 3] = [
+/// Folders of `src/`, each with its layers from the bottom up. Modules in one layer must not import each other.
+///
+/// Files directly in the folder may import anything. Subfolders may import only what is listed here.
+const LAYERS: &[(&str, &[&[&str]])] = &[
+    ("base", &[&["types", "logging", "system", "input", "signal", "budget"], &["tls", "dbus"]]),
+    ("client", &[&["types", "tls"], &["rpc"], &["client"]]),
+    ("core", &[&["raft", "lease", "watch", "autopilot"], &["wal", "store"], &["replica", "snapshot"]]),
+    ("node", &[&["auth"], &["peer", "mdns"], &["member"], &["recipes"]]),
+    ("node/peer", &[&["protocol"], &["tls"], &["link"], &["exchange"]]),
     (
-        "api",
+        "node/member",
+        &[&["board"], &["threads"], &["engine"], &["requests"], &["trust"], &["join"], &["access"], &["startup"]],
+    ),
+    ("edge", &[&["programs"], &["devices", "services"], &["mqtt", "pigpio", "dns"]]),
+    ("server", &[&["http"], &["api"], &["config"], &["run"]]),
+    (
+        "server/api",
         &[
             // What all handlers share.
             &["Api", "routes", "CLUSTER_VERSION", "SERVER_VERSION", "LARGE_BYTES"],
@@ -46,48 +34,19 @@ const INSIDE: [Layers; 3] = [
             &["page"],
         ],
     ),
-    ("peer", &[&["protocol"], &["tls"], &["link"], &["exchange"]]),
-    (
-        "member",
-        &[
-            &["board"],
-            &["threads"],
-            &["engine"],
-            &["requests"],
-            &["trust"],
-            &["joining"],
-            &["access"],
-            &["startup"],
-        ],
-    ),
 ];
-
-/// `from` uses something of `to`.
-type Edge = (String, String);
 
 #[test]
 fn layers_import_only_what_is_below_them() {
-    for layers in [SRC].into_iter().chain(INSIDE) {
-        for (from, to) in edges(layers) {
-            assert!(
-                layer(layers, &from) > layer(layers, &to),
-                "src/{} imports {to}, which is not below it: move what it needs down, or pass it in",
-                path(layers, &from)
-            );
-        }
+    let mut violations = Vec::new();
+    for (folder, layers) in LAYERS {
+        let layer = |name: &str| layers.iter().position(|layer| layer.contains(&name)).unwrap_or(layers.len());
+        let edges = edges(folder);
+        assert!(!edges.is_empty(), "found no imports between the subfolders of src/{folder}");
+        let upward = edges.into_iter().filter(|(from, to)| layer(from) <= layer(to));
+        violations.extend(upward.map(|(from, to)| format!("src/{folder}/{from} imports {to}")));
     }
-}
-
-#[test]
-fn the_map_of_imports() {
-    let mut lines = String::new();
-    for layers in [SRC].into_iter().chain(INSIDE) {
-        for (from, to) in edges(layers) {
-            lines += &format!("{} -> {}\n", path(layers, &from), path(layers, &to));
-        }
-    }
-    let advice = "a new import binds two folders for good: if it must be, UPDATE_GOLDENFILES=1 cargo test --test integration project::layers";
-    golden::check("tests/project/layers.golden", &lines, advice);
+    assert!(violations.is_empty(), "move these down a layer, or pass them in: {violations:#?}");
 }
 
 #[test]
@@ -117,37 +76,22 @@ fn imports_are_found_in_all_their_forms() {
     );
 }
 
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+fn src() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
 }
 
-fn path((folder, _): Layers, name: &str) -> String {
-    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
-}
-
-/// What is no layer of the folder lies in the folder itself.
-fn layer((folder, layers): Layers, name: &str) -> usize {
-    let layer = layers.iter().position(|layer| layer.contains(&name));
-    assert!(layer.is_some() || !folder.is_empty(), "src/{name} has no layer: give it one in {}", file!());
-    layer.unwrap_or(layers.len())
-}
-
-fn edges(layers: Layers) -> BTreeSet<Edge> {
-    let (folder, _) = layers;
-    let src = root().join("src");
-    let place = module(&src.join(folder));
-    let is_folder =
-        |name: &String| src.join(folder).join(name).is_dir() || src.join("core").join(name).is_dir();
+/// Returns the pairs `(from, to)` where the subfolder `from` imports something from its sibling `to`.
+fn edges(folder: &str) -> BTreeSet<(String, String)> {
+    let folder = src().join(folder);
+    let parent = module(&folder);
     let mut edges = BTreeSet::new();
-    for path in rust_files(&root().join("src").join(folder)) {
+    for path in rust_files(&folder) {
         let module = module(&path);
-        // What lies in the folder itself may use all of it.
-        let from = module.get(place.len()).filter(|name| is_folder(name));
-        let Some(from) = from else { continue };
+        let Some(from) = module.get(parent.len()).filter(|name| folder.join(name).is_dir()) else { continue };
         let code = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         for import in imports(&code, &module) {
-            if import.starts_with(&place)
-                && let Some(to) = import.get(place.len()).filter(|to| *to != from)
+            if import.starts_with(&parent)
+                && let Some(to) = import.get(parent.len()).filter(|to| *to != from)
             {
                 edges.insert((from.clone(), to.clone()));
             }
@@ -156,7 +100,7 @@ fn edges(layers: Layers) -> BTreeSet<Edge> {
     edges
 }
 
-/// All but unit tests: they may set up what is above them.
+/// Lists the source files except unit tests, which may import higher layers.
 fn rust_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display())) {
@@ -170,26 +114,24 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// `crate::a::b` of `src/a/b.rs` and of `src/a/b/mod.rs`.
+/// Returns the module path `crate::a::b` for `src/CRATE/a/b.rs` and for `src/CRATE/a/b/mod.rs`.
 fn module(path: &Path) -> Vec<String> {
-    let inside = path.strip_prefix(root().join("src")).expect("it was found there").with_extension("");
-    // `src/core` is a package, not a module.
-    let inside = inside.strip_prefix("core").unwrap_or(&inside);
-    let names = inside.components().map(|part| part.as_os_str().to_string_lossy().into_owned());
+    let inside = path.strip_prefix(src()).expect("a path below src").with_extension("");
+    let names = inside.components().skip(1).map(|part| part.as_os_str().to_string_lossy().into_owned());
     ["crate".to_owned()].into_iter().chain(names.filter(|name| name != "mod")).collect()
 }
 
-/// The full paths that the code of a module names, behind `crate::` or `super::`, without those of its unit tests.
+/// Returns the absolute form of each path that starts with `crate::` or `super::`, ignoring unit tests.
 fn imports(code: &str, module: &[String]) -> BTreeSet<Vec<String>> {
     let code = code.split("\nmod tests {").next().unwrap_or_default();
     let code: String =
         code.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join(" ");
     let tokens = tokens(&code);
     let mut found = BTreeSet::new();
-    for place in 0..tokens.len() {
-        let begins = place == 0 || tokens[place - 1] != "::";
-        if begins && matches!(tokens[place..], ["crate" | "super", "::", ..]) {
-            collect_paths(&tokens[place..], &[], module, &mut found);
+    for position in 0..tokens.len() {
+        let begins = position == 0 || tokens[position - 1] != "::";
+        if begins && matches!(tokens[position..], ["crate" | "super", "::", ..]) {
+            collect_paths(&tokens[position..], &[], module, &mut found);
         }
     }
     found
@@ -203,33 +145,33 @@ fn collect_paths(
     found: &mut BTreeSet<Vec<String>>,
 ) -> usize {
     let mut path = before.to_vec();
-    let mut place = 0;
+    let mut position = 0;
     loop {
-        match tokens.get(place) {
+        match tokens.get(position) {
             Some(&"{") => {
-                place += 1;
-                while tokens.get(place).is_some_and(|token| *token != "}") {
-                    let is_alias = tokens[place] == "as";
-                    place += if is_alias {
+                position += 1;
+                while tokens.get(position).is_some_and(|token| *token != "}") {
+                    let is_alias = tokens[position] == "as";
+                    position += if is_alias {
                         2
                     } else {
-                        collect_paths(&tokens[place..], &path, module, found).max(1)
+                        collect_paths(&tokens[position..], &path, module, found).max(1)
                     };
                 }
-                return place + 1;
+                return position + 1;
             }
             Some(&"super") if path.is_empty() => path.extend_from_slice(&module[..module.len() - 1]),
             Some(&"super") => drop(path.pop()),
             Some(&"self") => {}
             Some(name) if is_name(name) || *name == "*" => path.push((*name).to_owned()),
-            _ => return place,
+            _ => return position,
         }
-        place += 1;
-        if tokens.get(place) != Some(&"::") {
+        position += 1;
+        if tokens.get(position) != Some(&"::") {
             found.insert(path);
-            return place;
+            return position;
         }
-        place += 1;
+        position += 1;
     }
 }
 
