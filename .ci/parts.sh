@@ -168,7 +168,7 @@ arm_test() (
     # Cargo allows one build at a time in a target directory.
     export CARGO_TARGET_DIR=$PWD/target/arm
     export SOLDER_RUNNER=$CARGO_TARGET_ARM_UNKNOWN_LINUX_MUSLEABIHF_RUNNER
-    # Compiling with optimization takes longer than these tests run. Cargo.toml still optimizes solder-core.
+    # Compiling with optimization takes longer than these tests run. Cargo.toml still optimizes the crates that the simulators test.
     export CARGO_PROFILE_TEST_OPT_LEVEL=0
     export SEEDS=0..10 BUG=AckBeforeSync RUST_TEST_THREADS=6
     cargo test --locked --target "$arm_target" "$@"

@@ -43,7 +43,7 @@ pub fn http_head(data: &[u8]) {
             user_agent: head.header(data, "user-agent"),
         };
         if let Err(refusal) = Guard::new(&["board".to_owned()], &[]).check(&caller, &Nameless) {
-            assert!(refusal.status() == 403 && !refusal.text().is_empty());
+            assert!(refusal.status() == 403 && !refusal.to_string().is_empty());
         }
     }
     if let Ok(path) = decode_path(head.path(data)) {

@@ -60,7 +60,7 @@ fn a_joining_board_founds_no_cluster() {
     let (is_cluster, is_member, _) = opened.ids();
     assert_eq!((is_cluster, is_member), (cluster, member));
     let (member, life) = opened.start(None);
-    let members = async { member.members(false).await };
+    let members = async { member.membership().members(false).await };
     let never = async { panic!("it ended by itself: {:?}", life.await) };
     let members = async_io::block_on(future::or(members, never)).unwrap();
     assert!(members.is_empty(), "the member knows {members:?} before any connection");

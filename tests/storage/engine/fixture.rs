@@ -60,9 +60,9 @@ where
 
 /// Waits until the member has published everything about itself.
 pub(crate) async fn introduced(member: &Member) {
-    let committed = || member.figures().proposals_committed;
+    let committed = || member.health().figures().proposals_committed;
     let mut before = 0;
-    while before != committed() || member.members(false).await.is_ok_and(|all| all[0].name.is_empty()) {
+    while before != committed() || member.membership().members(false).await.is_ok_and(|all| all[0].name.is_empty()) {
         before = committed();
         Timer::after(Duration::from_millis(400)).await;
     }

@@ -36,7 +36,7 @@ async fn txn(member: &Member, op: TxnOp) -> Result<(), Error> {
 async fn refuses_writes(member: &Member) {
     assert_eq!(put(member, "a", "1").await, Err(MISSING));
     assert_eq!(member.compact(Revision(1), false).await, Err(MISSING));
-    assert_eq!(member.lease_grant(LeaseId(7), 60).await, Err(MISSING));
+    assert_eq!(member.lease_handle().lease_grant(LeaseId(7), 60).await, Err(MISSING));
     let op = TxnOp::Put(PutRequest { key: "a".into(), ..PutRequest::default() });
     assert_eq!(txn(member, op).await, Err(MISSING));
     // Reads are answered.
@@ -56,23 +56,23 @@ fn no_write_is_acknowledged_before_all_have_joined() {
         let late = member.clone();
         let late = executor.spawn(async move { put(&late, "a", "1").await });
         // A board that was added and never connected does not count as joined.
-        member.member_add(vec!["http://10.0.0.2:2380".into()], true).await.unwrap();
+        member.membership().member_add(vec!["http://10.0.0.2:2380".into()], true).await.unwrap();
         assert_eq!(late.await, Err(MISSING));
         let late = member.clone();
         let late = executor.spawn(async move { put(&late, "a", "1").await });
-        member.change_cluster_settings(of(1)).await.unwrap();
+        member.membership().change_cluster_settings(of(1)).await.unwrap();
         assert_eq!(late.await, Ok(Revision(2)));
         assert_eq!(put(&member, "a", "2").await, Ok(Revision(3)));
     });
     with(founder(dir.path()), |member, _| async move {
         assert_eq!(put(&member, "a", "3").await, Ok(Revision(4)));
-        let settings = member.cluster_settings().await.unwrap();
+        let settings = member.membership().cluster_settings().await.unwrap();
         assert_eq!((settings.voters_max, settings.replace_after_s, settings.learners_max), (5, 60, 100));
     });
 }
 
 async fn has_token(member: &Member, token: &str) -> bool {
-    member.invitations().await.expect("it serves").iter().any(|invitee| invitee.id == token)
+    member.joining().invitations().await.expect("it serves").iter().any(|invitee| invitee.id == token)
 }
 
 fn of(size: u32) -> ClusterSettingsChange {
@@ -94,7 +94,7 @@ fn a_token_does_not_expire_before_all_have_joined() {
     for life in 0..2 {
         let (token, formation) = (&token, &formation);
         with(options.clone(), |member, _| async move {
-            member.begin_forming(formation, [7; 16]).await;
+            member.joining().begin_forming(formation, [7; 16]).await;
             Timer::after(3 * ttl).await;
             assert!(has_token(&member, token).await, "in life {life} it has ended");
         });
@@ -102,12 +102,12 @@ fn a_token_does_not_expire_before_all_have_joined() {
     with(options, |member, _| async move {
         // An operator has fewer boards than planned, and lowers the size.
         let refused = |given| Err(Error::OutOfRange { name: "size", given, least: 1, most: 3 });
-        assert_eq!(member.change_cluster_settings(of(4)).await.map(drop), refused(4));
-        assert_eq!(member.change_cluster_settings(of(2)).await.map(drop), Ok(()));
+        assert_eq!(member.membership().change_cluster_settings(of(4)).await.map(drop), refused(4));
+        assert_eq!(member.membership().change_cluster_settings(of(2)).await.map(drop), Ok(()));
         assert_eq!(put(&member, "a", "1").await, Err(MISSING));
-        assert_eq!(member.change_cluster_settings(of(1)).await.map(drop), Ok(()));
+        assert_eq!(member.membership().change_cluster_settings(of(1)).await.map(drop), Ok(()));
         assert!(put(&member, "a", "1").await.is_ok());
-        assert_eq!(member.change_cluster_settings(of(1)).await.map(drop), Err(Error::Founded));
+        assert_eq!(member.membership().change_cluster_settings(of(1)).await.map(drop), Err(Error::Founded));
         let begun = Instant::now();
         while has_token(&member, &token).await {
             assert!(begun.elapsed() < 10 * ttl, "it does not end");
@@ -121,15 +121,15 @@ fn roles_have_reasons() {
     let dir = tempfile::tempdir().unwrap();
     with(founder(dir.path()), |member, _| async move {
         // The settings of a new cluster are written in its first moments.
-        while member.cluster_settings().await.unwrap().voters_max == 0 {
+        while member.membership().cluster_settings().await.unwrap().voters_max == 0 {
             async_io::Timer::after(Duration::from_millis(10)).await;
         }
-        let (added, _) = member.member_add(vec!["http://10.0.0.2:2380".into()], true).await.unwrap();
+        let (added, _) = member.membership().member_add(vec!["http://10.0.0.2:2380".into()], true).await.unwrap();
         // A new leader gives the others time to answer.
         let mut whys = Vec::new();
         while !whys.last().is_some_and(|why: &String| why.starts_with("learner: not reached for ")) {
             async_io::Timer::after(Duration::from_millis(50)).await;
-            let roles = member.roles().await.unwrap();
+            let roles = member.membership().roles().await.unwrap();
             let role = roles.into_iter().find(|role| role.id == added.id);
             assert!(role.as_ref().is_none_or(|role| role.since_s > 0));
             whys.extend(role.map(|role| role.why));
@@ -140,6 +140,6 @@ fn roles_have_reasons() {
     });
     let plain = tempfile::tempdir().unwrap();
     with(options(plain.path()), |member, _| async move {
-        assert_eq!(member.roles().await, Ok(Vec::new()));
+        assert_eq!(member.membership().roles().await, Ok(Vec::new()));
     });
 }

@@ -11,7 +11,7 @@ use super::fixture::{options, with};
 const TTL_S: i64 = 1000;
 
 async fn place(member: &Member, lease: i64) -> Place {
-    let (lease, _) = member.lease_grant(LeaseId(lease), TTL_S).await.expect("a lease");
+    let (lease, _) = member.lease_handle().lease_grant(LeaseId(lease), TTL_S).await.expect("a lease");
     Place::take(member, b"door", lease, Bytes::new()).await.expect("a place")
 }
 
@@ -27,7 +27,7 @@ fn a_lease_that_has_ended_has_no_turn_even_if_no_key_is_older() {
         let second = place(&member, 2).await;
         assert_eq!(second.is_first().await, Ok(None));
         for lease in [1, 2] {
-            member.lease_revoke(LeaseId(lease)).await.expect("it was there");
+            member.lease_handle().lease_revoke(LeaseId(lease)).await.expect("it was there");
         }
         assert_eq!(first.is_first().await, Err(Gone::Key), "the queue is empty");
         let third = place(&member, 3).await;

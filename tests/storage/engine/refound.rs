@@ -24,7 +24,7 @@ fn lost() -> TempDir {
         put(&member, "logged", "1").await.unwrap();
         let grant = Command::LeaseGrant { id: solder_base::types::LeaseId(7), ttl_s: 600 };
         member.propose(grant).await.unwrap();
-        member.member_add(vec!["http://10.0.0.2:2380".into()], false).await.unwrap();
+        member.membership().member_add(vec!["http://10.0.0.2:2380".into()], false).await.unwrap();
         let late = member.clone();
         let never = executor.spawn(async move { late.propose(put_of("never committed", "1")).await.is_ok() });
         smol::Timer::after(Duration::from_millis(200)).await;
@@ -45,8 +45,8 @@ fn serves(options: Options) -> Seen {
             assert_eq!(get(&member, key).await.as_deref(), Some("1"), "{key}");
         }
         put(&member, "new", "1").await.unwrap();
-        assert_eq!(member.leases().await.unwrap().len(), 1);
-        let members = member.members(true).await.unwrap();
+        assert_eq!(member.lease_handle().leases().await.unwrap().len(), 1);
+        let members = member.membership().members(true).await.unwrap();
         let members = members.into_iter().map(|info| info.id).collect();
         Seen { cluster: member.header().cluster, members }
     })
@@ -100,7 +100,7 @@ fn a_founder_without_a_leader() {
     drop(member::open(me.clone()).unwrap());
     let members = with(Options { force_new_cluster: true, ..me }, |member, _| async move {
         put(&member, "a", "1").await.unwrap();
-        member.members(true).await.unwrap()
+        member.membership().members(true).await.unwrap()
     });
     assert_eq!(members.len(), 1);
     assert_eq!(members[0].peer_urls, url(1));

@@ -109,7 +109,7 @@ fn a_full_database_pushes_back_and_goes_on() {
         database.set_fault(None);
         put_in_the_end(&member).await;
         assert_eq!(get(&member, "key0").await, Some(value));
-        while !member.alarms().await.unwrap().is_empty() {
+        while !member.maintenance().alarms().await.unwrap().is_empty() {
             Timer::after(Duration::from_millis(5)).await;
         }
     });
@@ -209,12 +209,12 @@ fn defragmenting_right_after_a_compaction_gives_its_room() {
         }
         // This flushes the values.
         member.compact(member.header().revision, true).await.unwrap();
-        assert!(member.status().await.unwrap().db_size_bytes > 3_000_000);
+        assert!(member.maintenance().status().await.unwrap().db_size_bytes > 3_000_000);
         let delete = DeleteRangeRequest { range: KeyRange::all(), prev_kv: false };
         member.propose(Command::DeleteRange(delete)).await.unwrap();
         member.compact(member.header().revision, false).await.unwrap();
-        member.defragment().await.unwrap();
-        let size = member.status().await.unwrap().db_size_bytes;
+        member.maintenance().defragment().await.unwrap();
+        let size = member.maintenance().status().await.unwrap().db_size_bytes;
         assert!(size < 500_000, "{size} bytes are left");
     });
 }
@@ -234,16 +234,16 @@ fn no_put_exceeds_the_quota() {
         // This check comes before all others, as in etcd.
         assert_eq!(put(&member, "", &value).await, Err(Error::NoSpace));
         let own = (member.header().member, AlarmKind::NoSpace);
-        while member.alarms().await.unwrap() != [own] {}
+        while member.maintenance().alarms().await.unwrap() != [own] {}
         assert_eq!(put(&member, "small", "1").await, Err(Error::NoSpace));
         let delete = DeleteRangeRequest { range: KeyRange::all(), prev_kv: false };
         assert!(member.propose(Command::DeleteRange(delete)).await.is_ok(), "what gives room is taken");
         member.compact(member.header().revision, true).await.unwrap();
-        polled_all_the_time(member.defragment()).await.unwrap();
-        let size = member.status().await.unwrap().db_size_bytes;
+        polled_all_the_time(member.maintenance().defragment()).await.unwrap();
+        let size = member.maintenance().status().await.unwrap().db_size_bytes;
         assert!(size < 1 << 20, "the status after defragmenting says {size} bytes");
         let disarm = AlarmRequest { action: AlarmAction::Deactivate, member: own.0, kind: own.1 };
-        assert_eq!(member.change_alarm(disarm).await, Ok(Some(disarm)));
+        assert_eq!(member.maintenance().change_alarm(disarm).await, Ok(Some(disarm)));
         assert!(put(&member, "small", "1").await.is_ok());
     });
 }

@@ -373,7 +373,7 @@ fn progress_is_sent_when_there_are_no_events() {
 }
 
 async fn grant(member: &Member, ttl_s: i64) -> LeaseId {
-    let (id, granted) = member.lease_grant(LeaseId::NONE, ttl_s).await.unwrap();
+    let (id, granted) = member.lease_handle().lease_grant(LeaseId::NONE, ttl_s).await.unwrap();
     assert!(id.0 > 0 && granted == ttl_s.max(1));
     id
 }
@@ -398,7 +398,7 @@ fn an_expired_lease_deletes_its_keys() {
         let granted_at = Instant::now();
         put_with(&member, "b", lease).await;
         put_with(&member, "a", lease).await;
-        let time = member.lease_time_to_live(lease, true).await.unwrap().unwrap();
+        let time = member.lease_handle().lease_time_to_live(lease, true).await.unwrap().unwrap();
         assert_eq!((time.ttl_s, time.granted_ttl_s, time.keys), (0, 1, vec!["a".into(), "b".into()]));
         let all = until(&mut stream, Revision(4)).await;
         let took = granted_at.elapsed();
@@ -406,9 +406,9 @@ fn an_expired_lease_deletes_its_keys() {
             all.ends_with(&[(KeyRev::new(4, 0), "a".into(), None), (KeyRev::new(4, 1), "b".into(), None)])
         );
         assert!(took > Duration::from_millis(950), "too early: {took:?}");
-        assert!(member.lease_time_to_live(lease, false).await.unwrap().is_none());
-        assert_eq!(member.lease_keep_alive(lease).await, Ok(None));
-        assert_eq!(member.lease_revoke(lease).await, Err(Error::LeaseNotFound));
+        assert!(member.lease_handle().lease_time_to_live(lease, false).await.unwrap().is_none());
+        assert_eq!(member.lease_handle().lease_keep_alive(lease).await, Ok(None));
+        assert_eq!(member.lease_handle().lease_revoke(lease).await, Err(Error::LeaseNotFound));
     });
 }
 
@@ -419,17 +419,17 @@ fn a_renewed_lease_stays_and_writes_nothing() {
         introduced(&member).await;
         let (short, long) = (grant(&member, 1).await, grant(&member, 1000).await);
         put_with(&member, "a", short).await;
-        let before = member.figures().proposals_committed;
+        let before = member.health().figures().proposals_committed;
         for _ in 0..8 {
             Timer::after(Duration::from_millis(250)).await;
-            assert_eq!(member.lease_keep_alive(short).await, Ok(Some(1)));
-            assert_eq!(member.lease_keep_alive(long).await, Ok(Some(1000)));
+            assert_eq!(member.lease_handle().lease_keep_alive(short).await, Ok(Some(1)));
+            assert_eq!(member.lease_handle().lease_keep_alive(long).await, Ok(Some(1000)));
         }
-        assert_eq!(member.figures().proposals_committed, before);
-        assert_eq!(member.leases().await, Ok(vec![short, long]));
+        assert_eq!(member.health().figures().proposals_committed, before);
+        assert_eq!(member.lease_handle().leases().await, Ok(vec![short, long]));
         assert_eq!(get(&member, "a").await.as_deref(), Some("v"));
-        member.lease_revoke(short).await.unwrap();
-        assert_eq!(member.leases().await, Ok(vec![long]));
+        member.lease_handle().lease_revoke(short).await.unwrap();
+        assert_eq!(member.lease_handle().leases().await, Ok(vec![long]));
         assert_eq!(get(&member, "a").await, None);
     });
 }
@@ -447,12 +447,12 @@ fn after_a_restart_leases_have_their_recorded_time() {
         let leases = (grant(&member, 2).await, grant(&member, 100).await, grant(&member, 100).await);
         let (short, _, renewed) = leases;
         Timer::after(Duration::from_millis(1500)).await;
-        assert_eq!(member.lease_keep_alive(short).await, Ok(Some(2)));
+        assert_eq!(member.lease_handle().lease_keep_alive(short).await, Ok(Some(2)));
         Timer::after(Duration::from_millis(1200)).await;
-        let before = member.figures().proposals_committed;
-        assert_eq!(member.lease_keep_alive(renewed).await, Ok(Some(100)));
+        let before = member.health().figures().proposals_committed;
+        assert_eq!(member.lease_handle().lease_keep_alive(renewed).await, Ok(Some(100)));
         assert_eq!(
-            member.figures().proposals_committed,
+            member.health().figures().proposals_committed,
             before + 1,
             "it had been recorded: back to the full TTL"
         );
@@ -463,14 +463,14 @@ fn after_a_restart_leases_have_their_recorded_time() {
     with(options(dir.path()), |member, _| async move {
         let mut left = BTreeMap::new();
         for lease in [short, long, renewed] {
-            let time = member.lease_time_to_live(lease, false).await.unwrap().expect("it has not run out");
+            let time = member.lease_handle().lease_time_to_live(lease, false).await.unwrap().expect("it has not run out");
             left.insert(lease, time.ttl_s);
         }
         assert!((1..=2).contains(&left[&short]), "counted anew: {left:?}");
         assert!((96..=98).contains(&left[&long]), "two seconds had gone by when it was recorded: {left:?}");
         assert!((98..=100).contains(&left[&renewed]), "{left:?}");
         soon("the end of the short one", async {
-            while member.lease_time_to_live(short, false).await.unwrap().is_some() {
+            while member.lease_handle().lease_time_to_live(short, false).await.unwrap().is_some() {
                 Timer::after(Duration::from_millis(50)).await;
             }
         })
@@ -482,12 +482,12 @@ fn after_a_restart_leases_have_their_recorded_time() {
 fn a_lease_id_can_be_granted_once() {
     let dir = tempfile::tempdir().unwrap();
     with(options(dir.path()), |member, _| async move {
-        assert_eq!(member.lease_grant(LeaseId(-5), 60).await, Ok((LeaseId(-5), 60)));
-        assert_eq!(member.lease_grant(LeaseId(-5), 60).await, Err(Error::LeaseExists));
-        assert_eq!(member.lease_grant(LeaseId(6), 9_000_000_001).await, Err(Error::LeaseTtlTooLarge));
-        assert_eq!(member.lease_grant(LeaseId(6), -1).await, Ok((LeaseId(6), 2)));
-        assert_eq!(member.lease_grant(LeaseId(7), 9_000_000_000).await, Ok((LeaseId(7), 9_000_000_000)));
-        assert_eq!(member.leases().await, Ok(vec![LeaseId(6), LeaseId(-5), LeaseId(7)]));
+        assert_eq!(member.lease_handle().lease_grant(LeaseId(-5), 60).await, Ok((LeaseId(-5), 60)));
+        assert_eq!(member.lease_handle().lease_grant(LeaseId(-5), 60).await, Err(Error::LeaseExists));
+        assert_eq!(member.lease_handle().lease_grant(LeaseId(6), 9_000_000_001).await, Err(Error::LeaseTtlTooLarge));
+        assert_eq!(member.lease_handle().lease_grant(LeaseId(6), -1).await, Ok((LeaseId(6), 2)));
+        assert_eq!(member.lease_handle().lease_grant(LeaseId(7), 9_000_000_000).await, Ok((LeaseId(7), 9_000_000_000)));
+        assert_eq!(member.lease_handle().leases().await, Ok(vec![LeaseId(6), LeaseId(-5), LeaseId(7)]));
         let revoked = member.propose(Command::LeaseRevoke { id: LeaseId(-5), only_in: None }).await.unwrap();
         assert!(matches!(revoked.outcome, Outcome::LeaseRevoked { revision: Revision(1) }));
     });
@@ -512,7 +512,7 @@ fn a_thousand_leases_expire() {
         }
         assert_eq!(*granted.borrow(), 1000);
         soon("the end of all leases", async {
-            while !member.leases().await.unwrap().is_empty() {
+            while !member.lease_handle().leases().await.unwrap().is_empty() {
                 Timer::after(Duration::from_millis(20)).await;
             }
         })
